@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
+from fakes.workloads import Rollout
 from meshkit.errors import MeshkitError
 from meshkit.federation import runner
 from meshkit.federation.state.state_directory import State
@@ -57,6 +58,16 @@ def test_unreachable_datacenter_exits_with_3(meshkit: Meshkit, mesh: FakeFederat
     assert (result.code, result.out) == (3, "")
     assert "meshkit leave eks --unreachable" in result.err
     assert read_gossip_key(mesh) == old
+
+
+def test_rotation_waits_for_restarting_servers(meshkit: Meshkit, mesh: FakeFederation) -> None:
+    # An interrupted run can have restarted the servers a moment ago.
+    cluster = mesh.clusters["aks"]
+    cluster.rollouts["StatefulSet", "consul", "consul-server"] = Rollout(polls=8)
+    cluster.settle("StatefulSet", "consul", "consul-server")
+    assert not mesh.wan.serving("aks")
+    result = meshkit("rotate", "gossip-key")
+    assert result.code == 0, result.err
 
 
 def test_lost_primary_must_be_recovered_first(meshkit: Meshkit, mesh: FakeFederation) -> None:

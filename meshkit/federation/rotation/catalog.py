@@ -8,7 +8,7 @@ from meshkit.errors import MeshkitError
 from meshkit.federation import runner
 from meshkit.federation.context import Context
 from meshkit.federation.rotation import ca, certificates, gossip_key, mesh_ca, tokens
-from meshkit.federation.rotation.replacement import limit_timeout, require_datacenters
+from meshkit.federation.rotation.replacement import limit_timeout, require_clusters
 from meshkit.federation.runner import STEPS, Step
 from meshkit.federation.steps import verify
 from meshkit.model import Federation
@@ -37,7 +37,7 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
 def find_problem(context: Context) -> MeshkitError | None:
     """Return why the federation is unhealthy after a rotation, or why requests between datacenters fail."""
     try:
-        require_datacenters(context)
+        require_clusters(context)
         runner.run(limit_timeout(context), [step for step in STEPS if step.name == verify.TASK])
     except MeshkitError as error:
         return error

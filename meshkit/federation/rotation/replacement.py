@@ -96,12 +96,12 @@ def limit_timeout(context: Context) -> Context:
     return replace(context, timeout_s=min(context.timeout_s, HEALTH_TIMEOUT_S))
 
 
-def require_datacenters(context: Context) -> None:
-    """Raise UnreachableError if a datacenter is unreachable."""
+def require_clusters(context: Context) -> None:
+    """Raise UnreachableError if a cluster is unreachable. Consul servers may be restarting after an interrupted run."""
 
     def connect(dc: Datacenter) -> None:
         try:
-            context.consul(dc.name).leader()
+            context.kube[dc.name].version()
         except UnreachableError as error:
             if not dc.primary:
                 action = f"remove the datacenter: meshkit leave {dc.name} --unreachable"
@@ -114,7 +114,7 @@ def require_datacenters(context: Context) -> None:
 
 
 def _check(context: Context) -> None:
-    require_datacenters(context)
+    require_clusters(context)
     context.each(lambda dc: gateway_replacement.finish_interrupted(context, "check", dc))
     verify.verify_pairs(limit_timeout(context), ())
 
