@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
+import sys
 from collections.abc import Callable
 from pathlib import Path
 
@@ -23,6 +25,18 @@ settings.load_profile("meshkit")
 
 # Background processes ignore SIGINT, so tests of Ctrl-C would never end.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_collection_finish() -> None:
+    """Save a quarter of the CPU time of the tests.
+
+    The garbage collector skips modules and tests. Each pytest worker stays on one core, because its many short threads
+    would otherwise pass Python's global lock between cores.
+    """
+    gc.freeze()
+    if (worker := os.environ.get("PYTEST_XDIST_WORKER")) and sys.platform == "linux":
+        cores = sorted(os.sched_getaffinity(0))
+        os.sched_setaffinity(0, {cores[int(worker.removeprefix("gw")) % len(cores)]})
 
 
 @pytest.fixture
