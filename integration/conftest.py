@@ -11,16 +11,27 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from clusters import PAIR, THIRD, WAN, Lab
+from federation.mesh import Mesh
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Run slow modules first, so that all pytest workers finish at about the same time."""
+    """Sort the modules so that each pytest worker creates the shared federation only once.
 
-    def is_short(item: pytest.Item) -> bool:
-        module = item.getparent(pytest.Module)
-        return module is None or module.get_closest_marker("slow") is None
+    In each group, slow modules come first, so that all workers finish at about the same time.
+    """
+    sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
 
-    items.sort(key=is_short)
+    def rank(item: pytest.Item) -> tuple[int, bool]:
+        marks = {mark.name for mark in (item.getparent(pytest.Module) or item).own_markers}
+        if "own_federation" in marks:
+            group = 0
+        elif "destroys_federation" in marks:
+            group = 2
+        else:
+            group = 1 if item.path in sharing else 3
+        return group, "slow" not in marks
+
+    items.sort(key=rank)
 
 
 @pytest.fixture(scope="session")
@@ -33,6 +44,23 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     made.meshkit("lab", "up", *PAIR, *WAN)
     yield made
     made.meshkit("lab", "down", *PAIR)
+
+
+@pytest.fixture(scope="module")
+def federated(lab: Lab) -> Mesh:
+    """Return both clusters as a healthy federation, which modules share. Tests that change it must restore it."""
+    mesh = Mesh(lab)
+    mesh.federate()
+    return mesh
+
+
+@pytest.fixture(scope="module")
+def unfederated(lab: Lab) -> Iterator[Mesh]:
+    """Return both clusters without a federation. After the module, destroy the federation that the module created."""
+    mesh = Mesh(lab)
+    mesh.destroy()
+    yield mesh
+    mesh.destroy()
 
 
 @pytest.fixture(scope="module")

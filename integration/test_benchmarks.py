@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 from clusters import Lab
+from federation.mesh import Mesh
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.destroys_federation]
 SCRIPTS = Path(__file__).parent.parent / "scripts"
 
 
@@ -24,12 +25,12 @@ def _run(name: str, folder: Path, *arguments: str, environment: dict[str, str] |
 
 
 @pytest.mark.lab
-def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
-    # The benchmark needs clusters without Consul, so the test first destroys the federation of other tests.
-    lab.meshkit("destroy", "--yes", check=False)
-    figures = _run("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
-    assert figures["federate_s"] > 0
-    assert figures["plain_s"] > 0
+def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
+    figures = _run("bench-rotate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    assert figures.keys() == {"certificates", "gossip-key"}
+    for found in figures.values():
+        assert found["requests"] > 0
+        assert (found["failed"], found["healthy"]) == (0, True)
 
 
 @pytest.mark.lab
@@ -41,12 +42,11 @@ def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path)
 
 
 @pytest.mark.lab
-def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
-    figures = _run("bench-rotate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
-    assert figures.keys() == {"certificates", "gossip-key"}
-    for found in figures.values():
-        assert found["requests"] > 0
-        assert (found["failed"], found["healthy"]) == (0, True)
+def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
+    Mesh(lab).destroy()  # the benchmark needs clusters without Consul
+    figures = _run("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    assert figures["federate_s"] > 0
+    assert figures["plain_s"] > 0
 
 
 def test_training_writes_weights(tmp_path: Path) -> None:

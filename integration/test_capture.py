@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import DELAY_S, FIRST, SECOND, WAN, Lab
+from clusters import DELAY_S, FIRST, SECOND, WAN
 from federation.mesh import NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 
 from meshkit.lab.waiting import wait_until
@@ -35,15 +35,13 @@ RUNNING = 5
 
 
 @pytest.fixture(scope="module")
-def federated(lab: Lab) -> Iterator[Mesh]:
+def federated(federated: Mesh) -> Iterator[Mesh]:
     """Return a federation in which the first datacenter's mesh probe may send requests to the second datacenter."""
-    mesh = Mesh(lab)
-    mesh.federate()
-    names = [f"mesh-probe-{name}" for name in mesh.names]
-    mesh.meshkit("allow", *names)
-    wait_for(lambda: mesh.request(FIRST, SECOND) == SECOND, "a request through the mesh")
-    yield mesh
-    mesh.meshkit("intentions", "delete", *names)
+    names = [f"mesh-probe-{name}" for name in federated.names]
+    federated.meshkit("allow", *names)
+    wait_for(lambda: federated.request(FIRST, SECOND) == SECOND, "a request through the mesh")
+    yield federated
+    federated.meshkit("intentions", "delete", *names)
 
 
 class Capture:

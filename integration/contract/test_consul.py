@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 from clusters import Lab
+from federation.mesh import NAME, Mesh
 
 from contracts.consul import ConsulContract
 from meshkit.backends.base import Consul
@@ -16,15 +17,7 @@ from meshkit.model import Datacenter, Federation
 
 pytestmark = pytest.mark.lab
 
-NAME = "mesh"
 TIMEOUT_S = 120.0
-
-
-@pytest.fixture(scope="module")
-def federated(lab: Lab) -> Lab:
-    """Federate the lab's clusters."""
-    lab.meshkit("federate", *lab.names)
-    return lab
 
 
 class TestConsulClient(ConsulContract):
@@ -35,8 +28,8 @@ class TestConsulClient(ConsulContract):
         return lab.names[0]
 
     @pytest.fixture
-    def consul(self, federated: Lab, primary: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Consul]:
-        lab = federated
+    def consul(self, federated: Mesh, primary: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Consul]:
+        lab = federated.lab
         monkeypatch.setenv("KUBECONFIG", str(lab.kubeconfig))
         monkeypatch.setenv("MESHKIT_STATE_DIR", str(lab.state))
         datacenters = tuple(Datacenter(name, name, primary=name == primary) for name in lab.names)

@@ -1,4 +1,4 @@
-"""Provide the federation that the tests in this folder share. Tests that change the federation must restore it."""
+"""Provide fixtures that change the shared federation and restore it."""
 
 from __future__ import annotations
 
@@ -18,16 +18,8 @@ from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import certificates
 from meshkit.pki import profiles
 
-VALIDITY = timedelta(seconds=30)
-"""Lifetime of a certificate that expires during a test."""
-
-
-@pytest.fixture(scope="module")
-def federated(lab: Lab) -> Mesh:
-    """Return both clusters as a healthy federation."""
-    mesh = Mesh(lab)
-    mesh.federate()
-    return mesh
+VALIDITY = timedelta(seconds=5)
+"""Lifetime of a certificate that expires during a test. Servers also load it if it has already expired."""
 
 
 @pytest.fixture

@@ -65,6 +65,11 @@ class Mesh:
         """Federate both clusters and return the result."""
         return dict(json.loads(self.meshkit("federate", *self.names, "--output", "json", *arguments).stdout))
 
+    def destroy(self) -> None:
+        """Destroy the federation, if the state directory has one."""
+        if self.folder.exists():
+            self.meshkit("destroy", "--yes")
+
     def status(self) -> dict[str, Any]:
         """Return the output of ``meshkit status``, healthy or not."""
         return dict(json.loads(self.meshkit("status", "--output", "json", check=False).stdout))

@@ -11,26 +11,20 @@ from collections.abc import Iterator, Mapping
 
 import pytest
 import yaml
-from clusters import Lab
 from federation.mesh import Mesh, wait_for
 
 from meshkit.lab import cluster_registry
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
 
 NOWHERE = "192.0.2.1"
 """An address in TEST-NET-1 (RFC 5737), which never responds."""
 
 
 @pytest.fixture(scope="module")
-def named(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
-    """Create a federation whose gateways have host names.
-
-    The clusters have no federation before and after the tests.
-    """
-    mesh = Mesh(lab)
-    if mesh.folder.exists():
-        mesh.meshkit("destroy", "--yes")
+def named(unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
+    """Create a federation whose gateways have host names."""
+    mesh, lab = unfederated, unfederated.lab
     corefiles = {name: lab.get(name, "-n", "kube-system", "configmap", "coredns") for name in mesh.names}
     resolve(mesh, {host(name): cluster_registry.find(name).address for name in mesh.names})
     datacenters = {name: {"context": name, "gatewayAddress": host(name)} for name in mesh.names}
@@ -38,7 +32,6 @@ def named(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
     path.write_text(yaml.safe_dump({"federation": "mesh", "datacenters": datacenters}))
     mesh.meshkit("federate", "-f", str(path))
     yield mesh
-    mesh.meshkit("destroy", "--yes")
     for name, before in corefiles.items():
         _serve(mesh, name, before["data"]["Corefile"])
 

@@ -59,8 +59,10 @@ def test_unnamed_datacenter_stays(joined: Mesh, member: str) -> None:
 
 def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
     """The removed cluster contains no objects of the federation, and the other datacenters no longer list it."""
-    joined.meshkit("leave", member, "--yes")
+    before = joined.identity()
+    joined.meshkit("leave", member, "--yes", "--keep-secrets")
 
+    assert joined.identity() == before
     assert "namespace/consul" not in joined.lab.kubectl(member, "get", "namespaces", "-o", "name").split()
     assert joined.lab.kubectl(member, "get", "persistentvolumes", "-o", "name") == ""
     assert datacenters(joined) == list(joined.names)
@@ -70,7 +72,7 @@ def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
 
 
 def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> None:
-    """With ``--unreachable``, ``meshkit leave`` removes the datacenter.
+    """With ``--unreachable``, ``meshkit leave`` removes the datacenter and replaces the secrets.
 
     Without this option, the command fails and changes nothing.
     """
@@ -79,8 +81,10 @@ def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> Non
     assert refused.returncode in (1, 2, 3)
     assert datacenters(joined) == [*joined.names, member]
 
+    before = joined.identity()
     joined.meshkit("leave", member, "--unreachable", "--yes")
 
+    assert {name for name, _ in joined.identity().items() - before.items()} == {"secrets.json", "meshkit-gossip"}
     assert datacenters(joined) == list(joined.names)
     wait_for(lambda: bool(joined.status()["healthy"]), "a healthy status of the two that stay")
 

@@ -20,7 +20,7 @@ from meshkit.backends.base import Ref
 from meshkit.backends.kube import KubeClient
 from meshkit.lab import toolchain
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.destroys_federation]
 
 LEASE = Ref("Lease", "meshkit", NAMESPACE)
 MICRO_TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
@@ -125,8 +125,7 @@ def test_installations_of_another_operator_with_intermediate_ca_are_not_adopted(
 ) -> None:
     """This test comes last, because it needs clusters without a federation."""
     mesh, theirs = Mesh(lab), installations.Made(installations.create_intermediate())
-    if mesh.folder.exists():
-        mesh.meshkit("destroy", "--yes")
+    mesh.destroy()
     places = {name: namespace(name) for name in lab.names}
     for name, place in places.items():
         cleanup.append((name, "-n", place, "statefulset", "consul-server"))

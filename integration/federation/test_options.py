@@ -5,31 +5,26 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import yaml
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh, wait_for, writes
 
 from meshkit.federation.install import charts
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
 
 LABEL = "it/described"
 
 
 @pytest.fixture(scope="module")
-def configured(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
-    """Create a federation from ``mesh.yaml``. The clusters have no federation before and after the tests."""
-    mesh = Mesh(lab)
-    if mesh.folder.exists():
-        mesh.meshkit("destroy", "--yes")
-    mesh.meshkit("federate", "-f", str(write(mesh, tmp_path_factory.mktemp("described"))))
-    yield mesh
-    mesh.meshkit("destroy", "--yes")
+def configured(unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Mesh:
+    """Create a federation from ``mesh.yaml``."""
+    unfederated.meshkit("federate", "-f", str(write(unfederated, tmp_path_factory.mktemp("described"))))
+    return unfederated
 
 
 def write(mesh: Mesh, folder: Path) -> Path:

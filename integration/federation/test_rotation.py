@@ -9,7 +9,7 @@ import signal
 import pytest
 from federation.mesh import Mesh
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 def read_gossip_keys(mesh: Mesh) -> set[str]:
@@ -39,7 +39,6 @@ def test_gossip_key_rotation_continues_after_interruption(federated: Mesh) -> No
     assert new != old
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("secret", "step"), [("tokens", "restart"), ("ca", "certificates"), ("mesh-ca", "renew")])
 def test_rotation_continues_after_interruption(federated: Mesh, secret: str, step: str) -> None:
     code, _ = federated.stop_at(f"{step} \\(about", signal.SIGKILL, "rotate", secret)

@@ -16,6 +16,8 @@ from pathlib import Path
 import pytest
 from clusters import LONGEST_S, PAIR
 
+pytestmark = [pytest.mark.slow, pytest.mark.own_federation]
+
 ROOT = Path(__file__).parents[2]
 NAMES = tuple(f"wheel-{name}" for name in PAIR)
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

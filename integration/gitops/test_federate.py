@@ -5,32 +5,21 @@ from __future__ import annotations
 import re
 import signal
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
 
 AWAITED = "configmap/consul"
 
 
-@pytest.fixture
-def mesh(lab: Lab) -> Iterator[Mesh]:
-    """Return clusters without a federation. Remove the test's federation afterwards."""
-    made = Mesh(lab)
-    if made.folder.exists():
-        made.meshkit("destroy", "--yes")
-    yield made
-    made.meshkit("destroy", "--yes", check=False)
-
-
-def test_federate_waits_for_gitops_and_verifies(mesh: Mesh, tmp_path: Path) -> None:
+def test_federate_waits_for_gitops_and_verifies(unfederated: Mesh, tmp_path: Path) -> None:
     """A federation can be created and removed without Helm releases in the clusters."""
+    mesh = unfederated
     code, _ = mesh.stop_at(AWAITED, signal.SIGKILL, "federate", "--gitops", *mesh.names)
     assert code == -signal.SIGKILL
     mesh.meshkit("render", "--output-dir", str(tmp_path / "tree"))

@@ -141,9 +141,7 @@ class TestVolume:
 class TestWorkloads:
     """Test pods and the kubectl commands that use them."""
 
-    @pytest.mark.slow
     def test_cron_job_completes(self, lab: Lab, namespace: Namespace) -> None:
-        # The CronJob runs every minute, so a job must succeed within two minutes.
         here = lab.names[0]
         space = namespace(here)
         template = pod("unused", "echo done")["spec"] | {"restartPolicy": "Never"}
@@ -151,7 +149,7 @@ class TestWorkloads:
             "apiVersion": "batch/v1",
             "kind": "CronJob",
             "metadata": {"name": "tick"},
-            "spec": {"schedule": "* * * * *", "jobTemplate": {"spec": {"template": {"spec": template}}}},
+            "spec": {"schedule": "@every 5s", "jobTemplate": {"spec": {"template": {"spec": template}}}},
         }
         lab.apply(here, space, job)
         success = "--for=jsonpath={.status.lastSuccessfulTime}"

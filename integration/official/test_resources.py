@@ -28,7 +28,7 @@ from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.model import OFFICIAL_CHART, Datacenter, ServiceFailover
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 ALLOW, DENY = Intention("web", "api", "allow"), Intention("web", "api", "deny")
 KIND = "ServiceIntentions"

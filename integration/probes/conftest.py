@@ -1,4 +1,4 @@
-"""Provide a federation and probe schedules for the tests in this folder."""
+"""Provide probe schedules for the tests in this folder."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh
 
 from charts.rendering import schedule_values
@@ -16,14 +15,6 @@ from meshkit.federation.install import charts, probe_agent
 from meshkit.lab import toolchain
 
 Schedule = Callable[[str, dict[str, Any]], None]
-
-
-@pytest.fixture(scope="module")
-def federated(lab: Lab) -> Mesh:
-    """Return both clusters as a healthy federation."""
-    mesh = Mesh(lab)
-    mesh.federate()
-    return mesh
 
 
 @pytest.fixture

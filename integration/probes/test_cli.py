@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import DELAY_S, FIRST, SECOND, Lab
+from clusters import DELAY_S, FIRST, SECOND
 from federation.mesh import SETTLED_S, Mesh
 
 from meshkit.lab.waiting import wait_until
@@ -28,14 +28,6 @@ The tests run on two busy CPU cores. scripts/bench-probes measures the accuracy.
 
 def links(document: dict[str, Any]) -> dict[tuple[str, str], dict[str, Any]]:
     return {(link["from"], link["to"]): link for link in document["links"]}
-
-
-@pytest.fixture(scope="module")
-def federated(lab: Lab) -> Mesh:
-    """Return both clusters as a healthy federation."""
-    mesh = Mesh(lab)
-    mesh.federate()
-    return mesh
 
 
 @pytest.fixture(scope="module")

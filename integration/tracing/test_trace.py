@@ -6,7 +6,6 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from clusters import Lab
 from federation.mesh import Mesh
 from tracing import workload
 from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways
@@ -24,10 +23,9 @@ CONNECTION_S = 60.0
 
 
 @pytest.fixture(scope="module")
-def world(lab: Lab) -> Iterator[World]:
+def world(federated: Mesh) -> Iterator[World]:
     """Return a federation in which a frontend may connect to a backend in the other datacenter."""
-    mesh = Mesh(lab)
-    mesh.federate()
+    lab = federated.lab
     here, there = lab.names
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("KUBECONFIG", str(lab.kubeconfig))
@@ -41,7 +39,7 @@ def world(lab: Lab) -> Iterator[World]:
             made = World(lab, context, frontend, backend)
             lab.meshkit("allow", "frontend", "backend")
             made.mends()
-            made.renew_servers()
+            made.whole()
             yield made
             for each in (frontend, backend):
                 workload.stop(lab, context, each)

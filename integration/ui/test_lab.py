@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 from browser import Browser
-from clusters import Lab
 from federation.mesh import Mesh
 from ui.page import is_down, show, until
 
@@ -25,14 +24,12 @@ START_S = 120.0
 
 
 @pytest.fixture(scope="module")
-def mesh(lab: Lab) -> Iterator[Mesh]:
+def mesh(federated: Mesh) -> Iterator[Mesh]:
     """Return a federation with the default probe schedule."""
-    made = Mesh(lab)
-    made.federate()
-    made.meshkit("probe", "schedule", "--yes")
-    yield made
-    made.meshkit("lab", "heal", *made.names)
-    made.meshkit("probe", "schedule", "delete", "--yes")
+    federated.meshkit("probe", "schedule", "--yes")
+    yield federated
+    federated.meshkit("lab", "heal", *federated.names)
+    federated.meshkit("probe", "schedule", "delete", "--yes")
 
 
 @pytest.fixture

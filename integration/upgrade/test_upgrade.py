@@ -9,33 +9,29 @@ from __future__ import annotations
 import json
 import re
 import signal
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
 
 OLD, NEW, UNAVAILABLE = "1.22.7", "1.22.8", "1.22.9"
 
 
 @pytest.fixture(scope="module")
-def mesh(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
+def mesh(unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Mesh:
     """Return a federation whose nodes have newer images. Only the primary's nodes have the newest image."""
     folder = tmp_path_factory.mktemp("images")
-    made = Mesh(lab)
-    first, second = made.names
+    first, second = unfederated.names
     for version, names in {NEW: (first, second), UNAVAILABLE: (first,)}.items():
         clusters = [argument for name in names for argument in ("--cluster", name)]
-        lab.meshkit("lab", "load", str(_change_tag(folder, version)), *clusters)
-    made.federate()
-    yield made
-    made.meshkit("destroy", "--yes")
+        unfederated.meshkit("lab", "load", str(_change_tag(folder, version)), *clusters)
+    unfederated.federate()
+    return unfederated
 
 
 def test_upgrade_continues_after_interruption(mesh: Mesh) -> None:
