@@ -17,7 +17,12 @@ from meshkit.federation.install.pods import PodWatcher
 from meshkit.federation.state.state_directory import State
 from meshkit.model import Datacenter, Federation
 
-POLL_S = 0.25
+POLL_S, MAX_POLL_S, POLL_SHARE = 0.25, 2.0, 0.05
+"""Shortest and longest pause between two checks of a condition, and the pause as a share of the time already waited.
+
+Long waits would otherwise send thousands of requests to API servers.
+"""
+
 T = TypeVar("T")
 
 
@@ -155,7 +160,7 @@ class Context:
         report the reason, and raise PodError when waiting can't help.
         """
         limit = self.timeout_s if timeout_s is None else timeout_s
-        end = self.clock.monotonic() + limit
+        begin = self.clock.monotonic()
         selectors = {**(pods or {}), **dict.fromkeys(self.watched, CONSUL_OBJECTS)}
         watchers = [self._watch(name, selector) for name, selector in selectors.items()]
         while True:
@@ -168,12 +173,13 @@ class Context:
             if not reason:
                 return
             reason = next(filter(None, [watcher.find_problem() for watcher in watchers]), reason)
-            if self.clock.monotonic() >= end:
+            waited_s = self.clock.monotonic() - begin
+            if waited_s >= limit:
                 detail = "\n".join(filter(None, (watcher.describe() for watcher in watchers)))
                 hint = hint or next((watcher.hint for watcher in watchers), "")
                 raise DeadlineError(f"timed out after {limit:g} s: {reason}", hint=hint, detail=detail, scope=scope)
             self.observe(Progress(task, reason, scope))
-            self.clock.sleep(POLL_S)
+            self.clock.sleep(max(POLL_S, min(POLL_SHARE * waited_s, MAX_POLL_S, limit - waited_s)))
 
     def _watch(self, name: str, selector: str) -> PodWatcher:
         datacenter = next(dc for dc in self.federation.datacenters if dc.name == name)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -102,6 +103,21 @@ def test_wait_reports_progress(world: FakeFederation) -> None:
     before = world.clock.slept_s
     world.context().wait("task", "aks", lambda: "")
     assert world.clock.slept_s == before
+
+
+def test_wait_checks_less_often_over_time(world: FakeFederation) -> None:
+    times = []
+
+    def pending() -> str:
+        times.append(world.clock.monotonic())
+        return "not yet"
+
+    with pytest.raises(DeadlineError):
+        world.context().wait("task", "aks", pending, timeout_s=300)
+    pauses = [later - earlier for earlier, later in pairwise(times)]
+    assert pauses[:20] == [0.25] * 20
+    assert max(pauses) == pytest.approx(2)
+    assert sum(pauses) == pytest.approx(300, abs=0.25)
 
 
 def test_wait_raises_deadline_error_with_last_reason(world: FakeFederation) -> None:
