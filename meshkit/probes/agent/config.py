@@ -30,6 +30,7 @@ class CertificateSource:
     token_file: str
     service: str
     directory: str = "/identity"
+    interval_s: float = 10.0
 
 
 @dataclass(frozen=True)

@@ -135,14 +135,14 @@ class AgentDaemon:
             log_event("flush_failed", error=error.message)
 
     def _renew_certificate(self) -> float:
-        """Fetch the certificate. Return the seconds until its renewal, which is after half of its lifetime."""
+        """Fetch the certificate and the roots, which can change at any time. Return the seconds until the next call."""
         if self.config.identity is None:
             return RETRY_S
         begin, end = mesh_certificate.fetch(self.config.identity)
         with self.lock:
             series = Series(self.config.source, self.config.source, self.config.identity.service, "identity")
             self.metrics.set_certificate(series, (begin, end))
-        return max(RETRY_S, (begin + end) / 2 - time())
+        return self.config.identity.interval_s
 
     def _fetch_peer_results(self) -> float:
         self.unavailable_peers = self._peer_results.fetch()

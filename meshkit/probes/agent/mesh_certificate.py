@@ -79,7 +79,9 @@ def _request(settings: config.CertificateSource, path: str) -> dict[str, Any]:
 
 
 def _write(path: Path, text: str) -> None:
-    """Replace a file atomically. Only its owner can read it."""
+    """Replace a file atomically if its text differs. Only its owner can read it."""
+    if path.exists() and path.read_bytes() == text.encode():
+        return
     partial = path.with_name(f".{path.name}.{os.getpid()}")
     partial.unlink(missing_ok=True)
     descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

@@ -73,6 +73,7 @@ class Agent:
                 "token_file": str(folder / "consul-token"),
                 "service": "mesh-probe-aks",
                 "directory": str(folder / "identity"),
+                "interval_s": 0.2,
             }
         self.program = ["-m", "meshkit.probes.agent"]
         self.process: subprocess.Popen[str] | None = None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 import ssl
 import time
 from pathlib import Path
@@ -115,6 +116,26 @@ def test_fetch_rejects_expired_certificate(settings: config.CertificateSource, c
 
 def _total(agent: Agent, *labels: str) -> float:
     return agent.metric("meshkit_probes_total", *labels) or 0.0
+
+
+def test_fetch_keeps_unchanged_files(settings: config.CertificateSource) -> None:
+    # Probes would load the files again.
+    roots = Path(settings.directory, "roots.pem")
+    mesh_certificate.fetch(settings)
+    before = roots.stat()
+    mesh_certificate.fetch(settings)
+    assert (roots.stat().st_ino, roots.stat().st_mtime_ns) == (before.st_ino, before.st_mtime_ns)
+
+
+def test_agent_gets_new_roots_while_its_certificate_is_valid(
+    tmp_path: Path, kubernetes: FakeKubernetes, consul: FakeConsul
+) -> None:
+    roots, healthy = tmp_path / "identity" / "roots.pem", consul.fault
+    rotated = json.dumps({"Roots": [{"RootCert": "new root"}]}).encode()
+    with Agent(tmp_path, kubernetes, consul).running():
+        until(roots.exists, "the first roots")
+        consul.fault = lambda method, path: (200, rotated) if path.endswith("/roots") else healthy(method, path)
+        until(lambda: roots.read_text() == "new root\n", "the new roots")
 
 
 def test_agent_gets_certificate_when_consul_is_available_again(
