@@ -5,11 +5,38 @@ from __future__ import annotations
 import base64
 import json
 import signal
+from collections.abc import Iterator
+from itertools import permutations
 
 import pytest
-from federation.mesh import Mesh
+from federation.mesh import Mesh, wait_for
+from probes.seen import probe
+
+from meshkit.probes.layers import LAYERS
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def scheduled(federated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
+    """Let both clusters probe all layers."""
+    file = tmp_path_factory.mktemp("schedule") / "probes.yaml"
+    file.write_text("probes: [{name: links, layers: all, every: 2s, timeout: 1900ms}]")
+    federated.meshkit("probe", "schedule", "-f", str(file), "--yes")
+    yield federated
+    federated.meshkit("probe", "schedule", "delete", "--yes")
+
+
+def wait_for_probes(mesh: Mesh) -> None:
+    """Wait until another scheduled probe has passed on each layer and in each direction."""
+    wanted = [(*pair, layer) for pair in permutations(mesh.names) for layer in LAYERS]
+
+    def count() -> list[int]:
+        seen = probe(mesh, "results", "--since", "2h")
+        return [seen.reasons(*series).get("ok", 0) if series in seen.series else 0 for series in wanted]
+
+    before = count()
+    wait_for(lambda: all(now > then for now, then in zip(count(), before, strict=True)), "probes that pass")
 
 
 def read_gossip_keys(mesh: Mesh) -> set[str]:
@@ -40,9 +67,11 @@ def test_gossip_key_rotation_continues_after_interruption(federated: Mesh) -> No
 
 
 @pytest.mark.parametrize(("secret", "step"), [("tokens", "restart"), ("ca", "certificates"), ("mesh-ca", "renew")])
-def test_rotation_continues_after_interruption(federated: Mesh, secret: str, step: str) -> None:
-    code, _ = federated.stop_at(f"{step} \\(about", signal.SIGKILL, "rotate", secret)
+def test_rotation_continues_after_interruption(scheduled: Mesh, secret: str, step: str) -> None:
+    """Afterwards, all checks and all scheduled probes pass."""
+    code, _ = scheduled.stop_at(f"{step} \\(about", signal.SIGKILL, "rotate", secret)
     assert code == -signal.SIGKILL
-    done = json.loads(federated.meshkit("rotate", secret, "-o", "json").stdout)
+    done = json.loads(scheduled.meshkit("rotate", secret, "-o", "json").stdout)
     assert (done["rotated"], done["healthy"]) == ([secret], True)
-    assert {check["verdict"] for check in federated.checks()} == {"pass"}
+    assert {check["verdict"] for check in scheduled.checks()} == {"pass"}
+    wait_for_probes(scheduled)

@@ -9,6 +9,7 @@ import hashlib
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
+from copy import deepcopy
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from http import HTTPStatus
@@ -17,7 +18,7 @@ from typing import Any
 from meshkit.backends.base import Manifest, Ref
 from meshkit.consul import values
 from meshkit.consul.intention_owners import SCHEDULE, Owner
-from meshkit.consul.names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
+from meshkit.consul.names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE, SERVER_API
 from meshkit.errors import MeshkitError
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
@@ -71,6 +72,19 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
             )
 
     context.each(install)
+
+
+def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None:
+    """Make a datacenter's scheduled requests to its Consul servers trust these CA certificates."""
+    if context.kube[dc.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace)) is None:
+        return
+    found = deepcopy(dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)))
+    probes = [probe for part in (found, *found.get("jobs", ())) for probe in part.get("probes", ())]
+    requests = [probe["target"] for probe in probes if probe["target"].get("connect_host") == SERVER_API]
+    for target in requests:
+        target["roots"] = trusted
+    if requests:
+        releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, charts.get_schedule_chart(), found))
 
 
 def read_schedules(context: Context) -> dict[str, InstalledSchedule]:

@@ -21,6 +21,7 @@ from meshkit.federation import digits
 from meshkit.federation.backup.create import STEP as BACKUP
 from meshkit.federation.context import Context
 from meshkit.federation.install import application_pods, manifests, server_reload, workloads
+from meshkit.federation.probing import schedules
 from meshkit.federation.rotation import certificates
 from meshkit.federation.rotation.replacement import CHECK
 from meshkit.federation.runner import Step
@@ -109,7 +110,7 @@ def _revoke(context: Context) -> None:
 
 
 def _distribute(context: Context, trusted: str) -> None:
-    """Make servers and proxies in all datacenters trust these CA certificates. Proxies reload changed files."""
+    """Make servers, proxies and scheduled probes trust these CA certificates. Proxies reload changed files."""
 
     def write(dc: Datacenter) -> None:
         kube = context.kube[dc.name]
@@ -118,6 +119,7 @@ def _distribute(context: Context, trusted: str) -> None:
         if kube.get(copy):
             kube.patch(copy, {"data": {"ca.crt": base64.b64encode(trusted.encode()).decode()}})
         server_reload.reload_ca(context, TASK, dc, trusted)
+        schedules.update_ca(context, TASK, dc, trusted)
 
     context.each(write)
 

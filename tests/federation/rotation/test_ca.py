@@ -12,12 +12,15 @@ from fakes.federation import FakeFederation
 from meshkit.backends.base import Ref
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
+from meshkit.federation.probing import schedules
 from meshkit.federation.rotation import catalog, certificates
 from meshkit.federation.rotation.ca import OFFICIAL_STEPS, STEPS
 from meshkit.federation.state import shared_state
 from meshkit.federation.state.state_directory import State
 from meshkit.kubernetes import secret_text
 from meshkit.pki import inspect
+from meshkit.probes.mechanisms.http import HttpTarget
+from meshkit.probes.probe_spec import ProbeSpec
 
 CA, SERVER = (Ref("Secret", name, "consul") for name in ("meshkit-ca", "meshkit-server-cert"))
 
@@ -46,6 +49,20 @@ def test_rotation_replaces_ca_everywhere(mesh: FakeFederation) -> None:
     old = read_ca(mesh)
     runner.run(mesh.context(), STEPS)
     check_ca(mesh, old)
+
+
+def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
+    # The agent runs the first entry, and a CronJob runs the second entry.
+    schedules.deploy_schedule(mesh.context(), (ProbeSpec("often", every_s=10.0), ProbeSpec("rarely", every_s=3600.0)))
+    before = schedules.read_schedules(mesh.context())
+
+    runner.run(mesh.context(), STEPS)
+
+    after = schedules.read_schedules(mesh.context())
+    for name in mesh.clusters:
+        requests = [probe.target for probe in after[name].probes if isinstance(probe.target, HttpTarget)]
+        assert [target.roots for target in requests] == [read_ca(mesh)] * 2
+        assert (after[name].wanted, len(after[name].probes)) == (before[name].wanted, len(before[name].probes))
 
 
 def test_lost_key_can_be_replaced(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
