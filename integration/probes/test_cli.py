@@ -57,7 +57,7 @@ def test_exit_code_depends_on_expectation(federated: Mesh) -> None:
     failed = federated.lab.meshkit(*call, "p50<1ms", check=False)
     assert failed.returncode == 1
     assert f"✘ {FIRST} to {SECOND}" in failed.stdout
-    assert re.search(r"p50<1ms\b.*\b7\d", failed.stdout)
+    assert re.search(r"p50<1ms not met: .*\d ms", failed.stdout)
 
 
 def test_csv_and_html_are_written(federated: Mesh, tmp_path: Path) -> None:
