@@ -6,7 +6,6 @@ import json
 import os
 import re
 import subprocess
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -45,5 +44,5 @@ def _unpack(folder: Path) -> None:
     """Unpack the image's only layer."""
     (image,) = (image for image in images.catalog() if image.name == images.PYTHON)
     path = images._build(image, lambda _: None)
-    with tarfile.open(path) as archive, tarfile.open(fileobj=archive.extractfile("layer.tar")) as layer:
-        layer.extractall(folder, filter="tar")
+    layer = subprocess.run(["tar", "-xOf", path, "layer.tar"], capture_output=True, check=True).stdout
+    subprocess.run(["tar", "-xf", "-", "-C", folder], input=layer, check=True)

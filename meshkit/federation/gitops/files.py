@@ -179,8 +179,7 @@ def _copy_chart(source: Path, target: Path) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         if source.is_file():
             try:
-                with tarfile.open(source) as archive:
-                    archive.extractall(scratch, filter="data")
+                _unpack(source, Path(scratch))
             except tarfile.TarError as error:
                 raise MeshkitError(f"{source} is not a chart archive", hint=_DOWNLOAD) from error
             found = next((path.parent for path in Path(scratch).glob("*/Chart.yaml")), None)
@@ -189,3 +188,15 @@ def _copy_chart(source: Path, target: Path) -> None:
             source = found
         shutil.rmtree(target, ignore_errors=True)
         shutil.copytree(source, target)
+
+
+def _unpack(source: Path, folder: Path) -> None:
+    """Write an archive's regular files to a folder. Raise TarError if a path leads out of the folder."""
+    with tarfile.open(source) as archive:  # Debian 12's Python has no filters for extractall()
+        for member in archive:
+            path = (folder / member.name).resolve()
+            if not path.is_relative_to(folder.resolve()):
+                raise tarfile.TarError(member.name)
+            if member.isfile() and (content := archive.extractfile(member)):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(content.read())

@@ -83,6 +83,16 @@ def test_invalid_chart_archive_is_refused(tmp_path: Path, content: bytes | None,
         files.write_tree(tmp_path / "tree", {}, {"charts/consul": archive})
 
 
+@pytest.mark.parametrize("prefix", ["", "../" * 20], ids=["absolute", "relative"])
+def test_chart_archive_writes_nothing_outside_its_folder(tmp_path: Path, prefix: str) -> None:
+    archive, outside = tmp_path / "consul.tgz", tmp_path / "outside"
+    with tarfile.open(archive, "w:gz") as packed:
+        packed.addfile(tarfile.TarInfo(f"{prefix}{outside}"))
+    with pytest.raises(MeshkitError, match="is not a chart archive"):
+        files.write_tree(tmp_path / "tree", {}, {"charts/consul": archive})
+    assert not outside.exists()
+
+
 def test_unwritable_folder_is_reported(tmp_path: Path) -> None:
     (tmp_path / "tree").write_text("")
     with pytest.raises(MeshkitError, match="can't write to"):
