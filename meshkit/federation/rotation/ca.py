@@ -119,7 +119,11 @@ def _distribute(context: Context, trusted: str) -> None:
         if kube.get(copy):
             kube.patch(copy, {"data": {"ca.crt": base64.b64encode(trusted.encode()).decode()}})
         server_reload.reload_ca(context, TASK, dc, trusted)
-        schedules.update_ca(context, TASK, dc, trusted)
+        try:
+            schedules.update_ca(context, TASK, dc, trusted)
+        except MeshkitError as error:  # probes must not prevent the replacement of a stolen key
+            hint = "To update them, apply your schedule again with meshkit probe schedule"
+            context.observe(Note(f"scheduled probes still use the old CA: {error.text}. {hint}", dc.name))
 
     context.each(write)
 

@@ -11,6 +11,7 @@ from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
 from meshkit.backends.base import Ref
 from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.events import Note
 from meshkit.federation import runner
 from meshkit.federation.probing import schedules
 from meshkit.federation.rotation import catalog, certificates
@@ -63,6 +64,17 @@ def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
         requests = [probe.target for probe in after[name].probes if isinstance(probe.target, HttpTarget)]
         assert [target.roots for target in requests] == [read_ca(mesh)] * 2
         assert (after[name].wanted, len(after[name].probes)) == (before[name].wanted, len(before[name].probes))
+
+
+def test_schedule_that_cannot_be_changed_does_not_stop_rotation(mesh: FakeFederation) -> None:
+    old = read_ca(mesh)
+    schedules.deploy_schedule(mesh.context(), (ProbeSpec("often", every_s=10.0),))
+    mesh.wan.helms["eks"].leave(schedules.SCHEDULE_RELEASE, "consul", "pending-upgrade", foreign=True)
+
+    runner.run(mesh.context(), STEPS)
+
+    check_ca(mesh, old)
+    assert {event.scope for event in mesh.events if isinstance(event, Note) and "old CA" in event.text} == {"eks"}
 
 
 def test_lost_key_can_be_replaced(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
