@@ -86,7 +86,7 @@ def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> Non
 
     assert {name for name, _ in joined.identity().items() - before.items()} == {"secrets.json", "meshkit-gossip"}
     assert datacenters(joined) == list(joined.names)
-    wait_for(lambda: bool(joined.status()["healthy"]), "a healthy status of the two that stay")
+    wait_for(lambda: {r["verdict"] for r in joined.checks()} == {"pass"}, "checks that pass for the two that stay")
 
 
 CONSUL = "CONSUL_HTTP_ADDR=https://127.0.0.1:8501 CONSUL_CACERT=/consul/tls/ca/ca.crt"

@@ -6,13 +6,10 @@ import base64
 import json
 import signal
 from collections.abc import Iterator
-from itertools import permutations
 
 import pytest
-from federation.mesh import Mesh, wait_for
-from probes.seen import probe
-
-from meshkit.probes.layers import LAYERS
+from federation.mesh import Mesh
+from probes.seen import wait_for_probes
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -25,18 +22,6 @@ def scheduled(federated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Iter
     federated.meshkit("probe", "schedule", "-f", str(file), "--yes")
     yield federated
     federated.meshkit("probe", "schedule", "delete", "--yes")
-
-
-def wait_for_probes(mesh: Mesh) -> None:
-    """Wait until another scheduled probe has passed on each layer and in each direction."""
-    wanted = [(*pair, layer) for pair in permutations(mesh.names) for layer in LAYERS]
-
-    def count() -> list[int]:
-        seen = probe(mesh, "results", "--since", "2h")
-        return [seen.reasons(*series).get("ok", 0) if series in seen.series else 0 for series in wanted]
-
-    before = count()
-    wait_for(lambda: all(now > then for now, then in zip(count(), before, strict=True)), "probes that pass")
 
 
 def read_gossip_keys(mesh: Mesh) -> set[str]:

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterable
 from dataclasses import dataclass
+from itertools import permutations
 from typing import Any
 
-from federation.mesh import Mesh
+from federation.mesh import Mesh, wait_for
+
+from meshkit.probes.layers import LAYERS
 
 Series = tuple[str, str, str]
 """The key of a series: source, destination and probe."""
@@ -41,6 +45,10 @@ class Seen:
         """Return how many samples of a series have each reason."""
         return dict(self.series[series[0], series[1], series[2]]["reasons"])
 
+    def count(self, series: Series, reason: str) -> int:
+        """Return how many samples of a series have a reason, or 0 if the series is missing."""
+        return self.reasons(*series).get(reason, 0) if series in self.series else 0
+
     def verdicts(self, source: str, destination: str) -> dict[str, bool]:
         """Return each expectation between two datacenters, and whether it is met."""
         return {
@@ -57,3 +65,20 @@ def probe(mesh: Mesh, *arguments: str) -> Seen:
     took_s = time.monotonic() - began
     assert done.stdout, done.stderr
     return Seen(done.returncode, json.loads(done.stdout), done.stderr, took_s)
+
+
+def results(mesh: Mesh) -> Seen:
+    """Return the results of all schedules that have run in the federation, including those of earlier modules."""
+    return probe(mesh, "results", "--since", "2h")
+
+
+def wait_for_probes(mesh: Mesh, reason: str = "ok", count: int = 1, layers: Iterable[str] = LAYERS) -> None:
+    """Wait until ``count`` more scheduled probes have a reason, on each layer and in each direction."""
+    before = results(mesh)
+    wanted = [(source, destination, layer) for source, destination in permutations(mesh.names, 2) for layer in layers]
+
+    def has_enough() -> bool:
+        now = results(mesh)
+        return all(now.count(series, reason) >= before.count(series, reason) + count for series in wanted)
+
+    wait_for(has_enough, f"{count} more probes with the reason {reason}")

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from clusters import FIRST, SECOND
 from federation.mesh import NAMESPACE, Mesh, wait_for, writes
-from probes.seen import Seen, Series, probe
+from probes.seen import Seen, Series, probe, results, wait_for_probes
 
 from meshkit.lab import command
 from meshkit.probes.layers import LAYERS
@@ -25,9 +25,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.destroys_federation
 
 BOTH = ((FIRST, SECOND), (SECOND, FIRST))
 SERIES = {(*pair, layer) for pair in BOTH for layer in LAYERS}
-SINCE = ("--since", "2h")
-"""Options that select the results of all tests in this module, which take less than two hours."""
-
 EVERY_SECOND = "{name: links, layers: all, every: 1s, timeout: 900ms}"
 EVERY_5_MINUTES = "{name: slow, layers: all, every: 5m}"
 CRON_JOB, JOB, JOB_COUNT = "mesh-probe-slow", "slow-now", 20
@@ -56,8 +53,7 @@ def whole(scheduled: Mesh) -> Iterator[Mesh]:
 
 
 def test_agents_apply_schedule_without_restart(scheduled: Mesh) -> None:
-    # Both clusters have results for all eight series.
-    wait_for(lambda: set(results(scheduled).series) >= SERIES, "all series of both clusters")
+    wait_for_probes(scheduled)
     assert [_restarts(scheduled, name) for name in scheduled.names] == [0, 0]
     assert results(scheduled).document["missing"] == {}
 
@@ -93,19 +89,14 @@ def test_results_survive_cut_link(whole: Mesh) -> None:
     """Both clusters store the failures with their reason."""
     before = _with_all(whole)
     whole.meshkit("lab", "cut", *whole.names)
-    networks = [(*pair, "network") for pair in BOTH]
 
-    def named() -> bool:
-        seen = results(whole)
-        return all(seen.reasons(*series).get("timeout_connect", 0) >= 3 for series in networks)
-
-    wait_for(named, "failures on both sides")
+    wait_for_probes(whole, "timeout_connect", 3, ["network"])
     whole.meshkit("lab", "heal", *whole.names)
-    healed = results(whole)
-    wait_for(lambda: _more_pass(results(whole), healed, networks), "probes that pass again")
+    wait_for_probes(whole, layers=["network"])
 
     after = results(whole)
-    assert all(after.reasons(*series)["timeout_connect"] >= 3 for series in networks)
+    for series in ((*pair, "network") for pair in BOTH):
+        assert after.count(series, "timeout_connect") >= before.count(series, "timeout_connect") + 3
     assert {series for series in SERIES if after.sent[series] < before.sent[series]} == set()
 
 
@@ -117,7 +108,7 @@ def test_results_continue_while_api_server_hangs(scheduled: Mesh) -> None:
     before = _with_all(scheduled)
     with _stopped(_process(SECOND, API_SERVER.encode())):
         began = time.monotonic()
-        seen = probe(scheduled, "results", *SINCE)
+        seen = results(scheduled)
         into = probe(scheduled, "run", FIRST, SECOND, "--layer", "network", "--count", "3")
         away_s = time.monotonic() - began
 
@@ -172,11 +163,6 @@ def test_destroy_removes_schedule_and_results(scheduled: Mesh, tmp_path: Path) -
         assert [one for one in there if any(word in one for word in ("probe", "consul", "meshkit"))] == []
 
 
-def results(mesh: Mesh) -> Seen:
-    """Return the output of ``meshkit probe results``."""
-    return probe(mesh, "results", *SINCE)
-
-
 def windows(seen: Seen, source: str = FIRST) -> Windows:
     """Return the windows of one cluster."""
     return {
@@ -216,10 +202,6 @@ def _goes_on(mesh: Mesh, before: Windows) -> bool:
     """Return whether the first cluster has later windows than these."""
     newest = max(began for _, began in before)
     return any(began > newest for _, began in windows(results(mesh)))
-
-
-def _more_pass(now: Seen, then: Seen, series: list[Series]) -> bool:
-    return all(now.reasons(*one).get("ok", 0) > then.reasons(*one).get("ok", 0) for one in series)
 
 
 def _passed_since(then: Seen, now: Seen) -> dict[str, int]:

@@ -39,7 +39,8 @@ def world(federated: Mesh) -> Iterator[World]:
             made = World(lab, context, frontend, backend)
             lab.meshkit("allow", "frontend", "backend")
             made.mends()
-            made.whole()
+            if not made.is_whole():
+                made.renew_servers()
             yield made
             for each in (frontend, backend):
                 workload.stop(lab, context, each)
