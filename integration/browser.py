@@ -39,9 +39,9 @@ class Browser:
         self._devtools("Emulation.setDeviceMetricsOverride", size)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self._devtools("Emulation.setEmulatedMedia", {"media": "screen", "features": features})
+        self._call("POST", "url", {"url": "about:blank"})  # the previous page may still send requests
         self._log("browser")
         self._log("performance")
-        self._call("POST", "url", {"url": "about:blank"})
         self._call("POST", "url", {"url": page if isinstance(page, str) else page.as_uri()})
 
     def run(self, script: str) -> Any:

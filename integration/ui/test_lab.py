@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from browser import Browser
-from federation.mesh import Mesh
+from federation.mesh import NAMESPACE, Mesh, wait_for
 from ui.page import is_down, show, until
 
 pytestmark = pytest.mark.lab
@@ -26,6 +26,8 @@ START_S = 120.0
 @pytest.fixture(scope="module")
 def mesh(federated: Mesh) -> Iterator[Mesh]:
     """Return a federation with the default probe schedule."""
+    # Agents keep the losses of another module's schedule until they notice that the schedule was deleted.
+    wait_for(lambda: not any(read_recent(federated, name) for name in federated.names), "agents without results")
     federated.meshkit("probe", "schedule", "--yes")
     yield federated
     federated.meshkit("lab", "heal", *federated.names)
@@ -40,6 +42,12 @@ def address(mesh: Mesh) -> Iterator[str]:
         assert process.stdout
         yield process.stdout.readline().strip()
         process.terminate()
+
+
+def read_recent(mesh: Mesh, context: str) -> list[Any]:
+    """Return the last results of a cluster's agent."""
+    path = f"/api/v1/namespaces/{NAMESPACE}/services/mesh-probe:agent/proxy/recent"
+    return list(json.loads(mesh.lab.kubectl(context, "get", "--raw", path))["rows"])
 
 
 def read_overview(address: str) -> dict[str, Any]:
