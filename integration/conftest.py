@@ -17,18 +17,19 @@ from federation.mesh import Mesh
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Sort the modules so that each pytest worker creates the shared federation only once.
 
-    In each group, slow modules come first, so that all workers finish at about the same time.
+    Slow modules without that federation come first, then the modules that share it, then those that destroy it. Short
+    modules come last, so that all workers finish at about the same time.
     """
     sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
 
     def rank(item: pytest.Item) -> tuple[int, bool]:
         marks = {mark.name for mark in (item.getparent(pytest.Module) or item).own_markers}
-        if "own_federation" in marks:
-            group = 0
-        elif "destroys_federation" in marks:
+        if "destroys_federation" in marks:
             group = 2
+        elif item.path in sharing:
+            group = 1
         else:
-            group = 1 if item.path in sharing else 3
+            group = 0 if "slow" in marks else 3
         return group, "slow" not in marks
 
     items.sort(key=rank)

@@ -15,7 +15,7 @@ from federation.mesh import NAMESPACE, Mesh, wait_for, writes
 from meshkit.federation.install import charts
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 LABEL = "it/described"
 

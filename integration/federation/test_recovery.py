@@ -15,7 +15,7 @@ from federation.mesh import Mesh, wait_for
 
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 AGENT = ("deploy/mesh-probe", "agent")
 REQUESTS = """
 import urllib.request

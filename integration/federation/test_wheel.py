@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from clusters import LONGEST_S, PAIR
 
-pytestmark = [pytest.mark.slow, pytest.mark.own_federation]
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 NAMES = tuple(f"wheel-{name}" for name in PAIR)

@@ -12,7 +12,7 @@ from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.own_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 AWAITED = "configmap/consul"
 
