@@ -15,11 +15,14 @@ from federation.mesh import Mesh
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Sort the modules so that each pytest worker creates the shared federation only once.
+    """Sort the modules so that pytest workers rarely re-create the shared federation, and finish at the same time.
 
-    Slow modules without that federation come first, then the modules that share it, then those that destroy it. Short
-    modules come last, so that all workers finish at about the same time.
+    The order is: slow modules without ``federated``, modules with ``federated``, modules with the mark
+    ``destroys_federation``, and all other modules.
     """
+    for item in items:
+        if "lab" in getattr(item, "fixturenames", ()):
+            item.add_marker("lab")  # two stages of scripts/test would start clusters with the same names
     sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
 
     def rank(item: pytest.Item) -> tuple[int, bool]:
@@ -57,7 +60,7 @@ def federated(lab: Lab) -> Mesh:
 
 @pytest.fixture(scope="module")
 def unfederated(lab: Lab) -> Iterator[Mesh]:
-    """Return both clusters without a federation. After the module, destroy the federation that the module created."""
+    """Destroy the shared federation and return both clusters. Afterwards, destroy the module's own federation."""
     mesh = Mesh(lab)
     mesh.destroy()
     yield mesh

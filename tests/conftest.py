@@ -28,10 +28,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_finish() -> None:
-    """Save a quarter of the CPU time of the tests.
+    """Exclude existing objects from garbage collection, and keep each pytest worker on one core.
 
-    The garbage collector skips modules and tests. Each pytest worker stays on one core, because its many short threads
-    would otherwise pass Python's global lock between cores.
+    This saves CPU time, because the many short threads would otherwise pass Python's global lock between cores.
     """
     gc.freeze()
     if (worker := os.environ.get("PYTEST_XDIST_WORKER")) and sys.platform == "linux":

@@ -19,7 +19,7 @@ from meshkit.federation.steps import certificates
 from meshkit.pki import profiles
 
 VALIDITY = timedelta(seconds=5)
-"""Lifetime of a certificate that expires during a test. Servers also load it if it has already expired."""
+"""Lifetime of a certificate that expires during a test. Servers load the certificate even after that time."""
 
 
 @pytest.fixture

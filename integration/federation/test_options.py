@@ -82,7 +82,7 @@ def test_expired_certificate_is_replaced_without_restarts(
     before = {pod: found for pod, found in list_servers(configured, primary).items() if pod not in broken}
     assert not configured.status()["healthy"]
 
-    # For half of the timeout, meshkit waits for addresses of servers that the other datacenter may never accept.
+    # meshkit waits for half of the timeout if the other datacenter never accepts the servers' new addresses.
     steps = {step["name"]: step["changes"] for step in configured.federate("--timeout", "3m")["steps"]}
 
     assert [(change["action"], change["datacenter"]) for change in steps["certificates"]] == [("replace", primary)]

@@ -68,12 +68,12 @@ def probe(mesh: Mesh, *arguments: str) -> Seen:
 
 
 def results(mesh: Mesh) -> Seen:
-    """Return the results of all schedules that have run in the federation, including those of earlier modules."""
+    """Return the results of scheduled probes in the last two hours, including the results of earlier modules."""
     return probe(mesh, "results", "--since", "2h")
 
 
 def wait_for_probes(mesh: Mesh, reason: str = "ok", count: int = 1, layers: Iterable[str] = LAYERS) -> None:
-    """Wait until ``count`` more scheduled probes have a reason, on each layer and in each direction."""
+    """Wait for ``count`` new results whose reason is ``reason``, on each of ``layers`` and in both directions."""
     before = results(mesh)
     wanted = [(source, destination, layer) for source, destination in permutations(mesh.names, 2) for layer in layers]
 

@@ -26,7 +26,7 @@ START_S = 120.0
 @pytest.fixture(scope="module")
 def mesh(federated: Mesh) -> Iterator[Mesh]:
     """Return a federation with the default probe schedule."""
-    # Agents keep the losses of another module's schedule until they notice that the schedule was deleted.
+    # Agents report the failed probes of an earlier module until they reload their schedule.
     wait_for(lambda: not any(read_recent(federated, name) for name in federated.names), "agents without results")
     federated.meshkit("probe", "schedule", "--yes")
     yield federated

@@ -136,7 +136,7 @@ class HelmClient:
             labels = create_release_labels(found.revision + 1 if found else 1, description)
             command += ["--labels", ",".join(f"{name}={value}" for name, value in labels.items())]
             command += ["--reset-values", *self._apply_options, "--timeout", f"{int(timeout_s)}s", "--values", "-"]
-            # API servers validate all fields. Helm would download megabytes of schemas only to find that out.
+            # Helm's validation downloads megabytes of schemas, although the API server validates all fields.
             command.append("--disable-openapi-validation")
             confirm()
             await self._command.run(command, json.dumps(values).encode())

@@ -17,11 +17,11 @@ from meshkit.federation.install.pods import PodWatcher
 from meshkit.federation.state.state_directory import State
 from meshkit.model import Datacenter, Federation
 
-POLL_S, MAX_POLL_S, POLL_SHARE = 0.25, 2.0, 0.05
-"""Shortest and longest pause between two checks of a condition, and the pause as a share of the time already waited.
+POLL_S, MAX_POLL_S = 0.25, 2.0
+"""Shortest and longest pause between two checks of a condition, in seconds."""
 
-Long waits would otherwise send thousands of requests to API servers.
-"""
+POLL_SHARE = 0.05
+"""Pause as a share of the time already waited. Long waits would otherwise send thousands of requests."""
 
 T = TypeVar("T")
 

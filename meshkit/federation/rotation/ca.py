@@ -122,8 +122,8 @@ def _distribute(context: Context, trusted: str) -> None:
         try:
             schedules.update_ca(context, TASK, dc, trusted)
         except MeshkitError as error:  # probes must not prevent the replacement of a stolen key
-            hint = "To update them, apply your schedule again with meshkit probe schedule"
-            context.observe(Note(f"scheduled probes still use the old CA: {error.text}. {hint}", dc.name))
+            hint = "Apply your schedule again after the rotation: meshkit probe schedule -f FILE"
+            context.observe(Note(f"can't update the CA of scheduled probes: {error.text}. {hint}", dc.name))
 
     context.each(write)
 

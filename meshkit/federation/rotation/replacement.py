@@ -97,7 +97,10 @@ def limit_timeout(context: Context) -> Context:
 
 
 def require_clusters(context: Context) -> None:
-    """Raise UnreachableError if a cluster is unreachable. Consul servers may be restarting after an interrupted run."""
+    """Raise UnreachableError if a Kubernetes API server is unreachable.
+
+    Don't check Consul, because its servers may still be restarting after an interrupted run.
+    """
 
     def connect(dc: Datacenter) -> None:
         try:

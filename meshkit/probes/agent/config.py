@@ -31,6 +31,7 @@ class CertificateSource:
     service: str
     directory: str = "/identity"
     interval_s: float = 10.0
+    """Seconds between two fetches of the certificate and the roots."""
 
 
 @dataclass(frozen=True)

@@ -74,7 +74,7 @@ def test_schedule_that_cannot_be_changed_does_not_stop_rotation(mesh: FakeFedera
     runner.run(mesh.context(), STEPS)
 
     check_ca(mesh, old)
-    assert {event.scope for event in mesh.events if isinstance(event, Note) and "old CA" in event.text} == {"eks"}
+    assert {event.scope for event in mesh.events if isinstance(event, Note) and "schedule" in event.text} == {"eks"}
 
 
 def test_lost_key_can_be_replaced(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:

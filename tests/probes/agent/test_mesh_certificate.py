@@ -119,7 +119,7 @@ def _total(agent: Agent, *labels: str) -> float:
 
 
 def test_fetch_keeps_unchanged_files(settings: config.CertificateSource) -> None:
-    # Probes would load the files again.
+    # Rewriting unchanged files would make probes reload them.
     roots = Path(settings.directory, "roots.pem")
     mesh_certificate.fetch(settings)
     before = roots.stat()
