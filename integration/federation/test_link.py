@@ -37,6 +37,13 @@ def test_cut_link_is_reported_and_recovers(cut: Mesh) -> None:
     assert "remote_server_unhealthy" in [result["code"] for result in failed]
     assert all(result["detail"] and result["hint"] for result in failed)
 
+    # Serf marks a server as failed 30 s after the first lost ping, even if the link has just been restored.
+    wait_for(lambda: has_failed(cut, "wan_member_not_alive"), "a server that is marked as failed")
     cut.meshkit("lab", "heal", *cut.names)
     wait_for(lambda: all(result["verdict"] == "pass" for result in cut.checks()), "checks that pass")
-    assert cut.status()["healthy"]
+    wait_for(lambda: bool(cut.status()["healthy"]), "a healthy status")
+
+
+def has_failed(mesh: Mesh, code: str) -> bool:
+    """Return whether the check with this code fails."""
+    return any((result["code"], result["verdict"]) == (code, "fail") for result in mesh.checks())
