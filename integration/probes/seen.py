@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterable
+from collections.abc import Collection
 from dataclasses import dataclass
 from itertools import permutations
 from typing import Any
@@ -72,7 +72,7 @@ def results(mesh: Mesh) -> Seen:
     return probe(mesh, "results", "--since", "2h")
 
 
-def wait_for_probes(mesh: Mesh, reason: str = "ok", count: int = 1, layers: Iterable[str] = LAYERS) -> None:
+def wait_for_probes(mesh: Mesh, reason: str = "ok", count: int = 1, layers: Collection[str] = LAYERS) -> None:
     """Wait for ``count`` new results whose reason is ``reason``, on each of ``layers`` and in both directions."""
     before = results(mesh)
     wanted = [(source, destination, layer) for source, destination in permutations(mesh.names, 2) for layer in layers]
