@@ -119,7 +119,10 @@ def require_clusters(context: Context) -> None:
 def _check(context: Context) -> None:
     require_clusters(context)
     context.each(lambda dc: gateway_replacement.finish_interrupted(context, "check", dc))
-    verify.verify_pairs(limit_timeout(context), ())
+    # An interrupted rotation may have restarted the primary's only server. That server can't rejoin the WAN pool itself.
+    # It must wait until another server syncs with it, which can take more than a minute.
+    secrets = context.state.secrets()
+    verify.verify_pairs(context if secrets and secrets.retired else limit_timeout(context), ())
 
 
 CHECK = Step(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,9 +11,11 @@ import pytest
 
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, officially
-from meshkit.errors import UnreachableError
+from fakes.workloads import Rollout
+from meshkit.errors import DeadlineError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.rotation import catalog
+from meshkit.federation.rotation.replacement import CHECK, HEALTH_TIMEOUT_S
 from meshkit.federation.rotation.tokens import STEPS
 from meshkit.federation.state.secrets import FederationSecrets
 
@@ -60,6 +63,18 @@ def test_rotation_continues_after_interruption_at_any_write(create: Callable[[],
         assert mesh.wan.replicates("eks"), f"write {place}"
         runner.run(mesh.next_run(), STEPS)
         check_tokens(mesh, old)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_only_interrupted_rotation_waits_long_for_health(mesh: FakeFederation, *, is_interrupted: bool) -> None:
+    runner.run(mesh.context(), STEPS[:-2] if is_interrupted else ())
+    mesh.clusters["aks"].rollouts["StatefulSet", "consul", "consul-server"] = Rollout(polls=100)
+    mesh.clusters["aks"].settle("StatefulSet", "consul", "consul-server")
+    context = replace(mesh.context(), timeout_s=600)
+    begin = context.clock.monotonic()
+    with nullcontext() if is_interrupted else pytest.raises(DeadlineError):
+        runner.run(context, [CHECK])
+    assert (context.clock.monotonic() - begin > 1.5 * HEALTH_TIMEOUT_S) == is_interrupted
 
 
 def test_rotation_finishes_that_of_interrupted_removal(mesh: FakeFederation) -> None:
