@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -124,14 +125,14 @@ def services(document: dict[str, Any], direction: str, name: str) -> list[dict[s
     ]
 
 
-def requests(mesh: Mesh, path: str = "/", *, check: bool = True) -> None:
+def requests(mesh: Mesh, path: str = "/", *, count: int = REQUESTS, check: bool = True) -> None:
     """Send several requests through the mesh, each on a new connection.
 
     Without ``check``, requests may fail. The timeout is necessary because wget could wait forever for a lost packet.
     """
     port = mesh.upstream(FIRST, SECOND)
     wget = ("busybox", "timeout", PATIENCE_S, "busybox", "wget", "-qO-")
-    for _ in range(REQUESTS):
+    for _ in range(count):
         mesh.execute(FIRST, PROBE, *wget, f"http://127.0.0.1:{port}{path}", check=check)
 
 
@@ -201,8 +202,8 @@ def test_loss_on_link_causes_retransmissions(federated: Mesh) -> None:
     lab.meshkit("lab", "link", FIRST, SECOND, "--delay", "35ms", "--loss", "15%")
     try:
         with capturing(federated, FIRST) as capture:
-            requests(federated, check=False)
-            requests(federated, check=False)
+            with ThreadPoolExecutor(16) as pool:  # each lost packet delays its request
+                list(pool.map(lambda _: requests(federated, count=1, check=False), range(16)))
             document, _ = capture.ended()
     finally:
         lab.meshkit("lab", "link", FIRST, SECOND, *WAN)
