@@ -35,14 +35,18 @@ class Browser:
 
     def show(self, page: Path | str, *, width: int = 1440, height: int = 900, scheme: str = "light") -> None:
         """Clear the logs, then open a file or a URL in a window of this size and with this color scheme."""
-        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
-        self._devtools("Emulation.setDeviceMetricsOverride", size)
+        self._call("POST", "url", {"url": "about:blank"})  # the previous page may still send requests
+        self.resize(width, height)
         features = [{"name": "prefers-color-scheme", "value": scheme}]
         self._devtools("Emulation.setEmulatedMedia", {"media": "screen", "features": features})
-        self._call("POST", "url", {"url": "about:blank"})  # the previous page may still send requests
         self._log("browser")
         self._log("performance")
         self._call("POST", "url", {"url": page if isinstance(page, str) else page.as_uri()})
+
+    def resize(self, width: int, height: int = 900) -> None:
+        """Change the size of the window."""
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self._devtools("Emulation.setDeviceMetricsOverride", size)
 
     def run(self, script: str) -> Any:
         """Run the body of a JavaScript function and return its value."""

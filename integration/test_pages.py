@@ -21,6 +21,7 @@ PAGES = [
     *(f"trace-{name}" for name in DIAGNOSES),
     *("support-healthy", "support-broken"),
 ]
+WIDTHS = (375, 1280, 2560)
 EXPAND = "document.querySelectorAll('details').forEach((each, i) => { each.open = i < 40; })"
 BACKGROUND = "return getComputedStyle(document.body).backgroundColor"
 CELLS = """
@@ -78,13 +79,15 @@ def test_text_has_contrast(chromium: Browser, files: dict[str, Path], name: str,
     assert [entry for entry in measured if entry[0] < MIN_CONTRAST] == []
 
 
-@pytest.mark.parametrize("width", [375, 1280, 2560])
 @pytest.mark.parametrize("name", PAGES)
-def test_page_fits_window(chromium: Browser, files: dict[str, Path], name: str, width: int) -> None:
-    chromium.show(files[name], width=width)
+def test_page_fits_window(chromium: Browser, files: dict[str, Path], name: str) -> None:
+    chromium.show(files[name], width=WIDTHS[0])
     chromium.run(EXPAND)
-    assert chromium.run("return document.documentElement.scrollWidth") <= width
-    assert chromium.run(OUTSIDE) == []
+    for width in WIDTHS:
+        chromium.resize(width)
+        assert chromium.run("return innerWidth") == width
+        assert chromium.run("return document.documentElement.scrollWidth") <= width
+        assert chromium.run(OUTSIDE) == [], width
 
 
 def test_policy_blocks_foreign_script_and_image(chromium: Browser, files: dict[str, Path], tmp_path: Path) -> None:
