@@ -53,10 +53,10 @@ def test_federate_keeps_new_version(mesh: Mesh) -> None:
 
 def test_command_in_hint_reverts_failed_upgrade(mesh: Mesh) -> None:
     first, second = mesh.names
-    failed = mesh.meshkit("upgrade", "--consul-version", UNAVAILABLE, "--yes", "--timeout", "60s", check=False)
+    failed = mesh.meshkit("upgrade", "--consul-version", UNAVAILABLE, "--yes", check=False)
     assert failed.returncode == 1
     (error,) = re.findall("^meshkit: error: .*", failed.stderr, re.MULTILINE)
-    assert [part for part in (first, second, f"Consul {UNAVAILABLE}") if part not in error] == []
+    assert [part for part in (first, f"{second}: pod consul-", f"Consul {UNAVAILABLE}") if part not in error] == []
     back = re.search(f"meshkit (upgrade --consul-version {NEW} .*--force)", failed.stderr)
     assert back, failed.stderr
     mesh.meshkit(*back[1].split(), "--yes")
