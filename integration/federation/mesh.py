@@ -132,10 +132,9 @@ class Mesh:
         """
         kept = {name: _digest((self.folder / name).read_bytes()) for name in ("authority.pem", "secrets.json")}
         for context in self.names:
-            for secret in ("meshkit-ca", "meshkit-gossip"):
-                data = self.lab.get(context, "-n", NAMESPACE, "secret", secret)["data"]
-                kept[secret] = kept.get(secret, "") or _digest(json.dumps(data).encode())
-                assert kept[secret] == _digest(json.dumps(data).encode()), f"{context} has another {secret}"
+            for secret in self.lab.get(context, "-n", NAMESPACE, "secrets", "meshkit-ca", "meshkit-gossip")["items"]:
+                name, digest = secret["metadata"]["name"], _digest(json.dumps(secret["data"]).encode())
+                assert kept.setdefault(name, digest) == digest, f"{context} has another {name}"
         return kept
 
     def stop_at(self, pattern: str, number: int, *arguments: str) -> tuple[int, str]:

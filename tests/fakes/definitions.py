@@ -44,8 +44,6 @@ class Kinds:
 
     def plain(self, kind: str) -> str:
         """Return the kind for ``plural.version.group``."""
-        if "." not in kind:
-            return kind
         plural, _, group = kind.split(".", 2)
         for known, found in self._definitions.items():
             if found["metadata"]["name"] == f"{plural}.{group}":

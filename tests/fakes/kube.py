@@ -308,6 +308,8 @@ class FakeCluster:
         return Kinds(self._context, [m for (kind, _, _), m in self._objects.items() if kind == DEFINITION])
 
     def _plain(self, ref: Ref) -> Ref:
+        if "." not in ref.kind:
+            return ref
         with self.lock:
             return replace(ref, kind=self._kinds().plain(ref.kind))
 
@@ -377,7 +379,8 @@ class FakeCluster:
             if pod[2] not in {*names, *detached}:
                 self._remove(pod)
         for name in names:
-            self.put(workloads.pod(manifest, name, reason, rollout.changes))
+            pod = workloads.pod(manifest, name, reason, rollout.changes)
+            self._store(_key(pod), pod)
 
     def _require_namespace(self, key: Key) -> None:
         if not key[1]:

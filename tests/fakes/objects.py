@@ -14,7 +14,7 @@ UNCHANGING = frozenset({"endpoints", "serviceintentions", "proxydefaults", "serv
 def copied(value: Any) -> Any:
     """Return a deep copy of a manifest. ``copy.deepcopy`` takes three times as long and would slow down many tests."""
     if isinstance(value, dict):
-        return {key: copied(part) for key, part in value.items()}
+        return {key: part if type(part) is str else copied(part) for key, part in value.items()}
     if isinstance(value, list):
         return [copied(part) for part in value]
     return value

@@ -9,13 +9,6 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.federation import runner
-from meshkit.federation.backup import archive
-
-
-@pytest.fixture(autouse=True)
-def fast_encryption(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Speed up the encryption of backups, whose key derivation is slow to protect passphrases."""
-    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
 
 
 @pytest.fixture
