@@ -119,8 +119,8 @@ def require_clusters(context: Context) -> None:
 def _check(context: Context) -> None:
     require_clusters(context)
     context.each(lambda dc: gateway_replacement.finish_interrupted(context, "check", dc))
-    # An interrupted rotation may have restarted the primary's only server. That server can't rejoin the WAN pool itself.
-    # It must wait until another server syncs with it, which can take more than a minute.
+    # An interrupted rotation may have restarted the primary's only server. That server can't rejoin the WAN pool until
+    # another server contacts it, which can take more than a minute.
     secrets = context.state.secrets()
     verify.verify_pairs(context if secrets and secrets.retired else limit_timeout(context), ())
 
