@@ -6,8 +6,11 @@ next run removes the clusters of the killed run.
 
 from __future__ import annotations
 
+import fcntl
+import os
 import uuid
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 from clusters import PAIR, THIRD, WAN, Lab
@@ -48,6 +51,18 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     made.meshkit("lab", "up", *PAIR, *WAN)
     yield made
     made.meshkit("lab", "down", *PAIR)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def wait_for_other_tests(request: pytest.FixtureRequest) -> None:
+    """If MESHKIT_TEST_WAIT_FOR names a file, create the federation, then wait until no process locks that file.
+
+    With this, scripts/test prepares the tests that measure time while other tests are still running.
+    """
+    if path := os.environ.get("MESHKIT_TEST_WAIT_FOR"):
+        Mesh(request.getfixturevalue("lab")).federate()
+        with Path(path).open(encoding="utf-8") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ import pytest
 from clusters import Lab
 from federation.mesh import Mesh
 
-pytestmark = [pytest.mark.slow, pytest.mark.destroys_federation]
+pytestmark = pytest.mark.slow
 SCRIPTS = Path(__file__).parent.parent / "scripts"
 
 

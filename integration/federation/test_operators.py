@@ -20,7 +20,7 @@ from meshkit.backends.base import Ref
 from meshkit.backends.kube import KubeClient
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.destroys_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.destroys_federation]
 
 LEASE = Ref("Lease", "meshkit", NAMESPACE)
 MICRO_TIME = "%Y-%m-%dT%H:%M:%S.%fZ"

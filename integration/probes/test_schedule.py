@@ -21,7 +21,7 @@ from probes.seen import Seen, Series, probe, results, wait_for_probes
 from meshkit.lab import command
 from meshkit.probes.layers import LAYERS
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.destroys_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.destroys_federation]
 
 BOTH = ((FIRST, SECOND), (SECOND, FIRST))
 SERIES = {(*pair, layer) for pair in BOTH for layer in LAYERS}
