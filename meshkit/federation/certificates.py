@@ -82,7 +82,9 @@ def _read_proxies(context: Context, dc: Datacenter) -> Iterator[Certificate | Me
     kube = context.kube[dc.name]
     for pod in kube.list("Pod", dc.namespace):
         name = str(pod["metadata"]["name"])
-        if not envoy.has_envoy(pod) or pod["status"].get("phase") != "Running":
+        # Pods that are being deleted keep running for a while after their Envoy has ended.
+        is_running = pod["status"].get("phase") == "Running" and not pod["metadata"].get("deletionTimestamp")
+        if not envoy.has_envoy(pod) or not is_running:
             continue
         try:
             (text,) = kube.loopback_get(name, dc.namespace, envoy.ADMIN_PORT, (envoy.CERTS,))

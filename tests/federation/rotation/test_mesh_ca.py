@@ -50,6 +50,16 @@ def test_next_run_finishes_interrupted_rotation(mesh: FakeFederation) -> None:
     assert count_roots(mesh) == 2
 
 
+def test_rotation_ignores_pod_that_is_being_deleted(mesh: FakeFederation) -> None:
+    renew_proxies(mesh, START + timedelta(hours=2))
+    cluster = mesh.clusters["eks"]
+    metadata = {"name": "old-gateway", "namespace": "consul", "deletionTimestamp": START.isoformat()}
+    spec = {"containers": [{"name": "mesh-gateway"}]}
+    cluster.put({"kind": "Pod", "metadata": metadata, "spec": spec, "status": {"phase": "Running"}})
+    runner.run(mesh.context(), STEPS)
+    assert count_roots(mesh) == 2
+
+
 def test_external_ca_is_refused(mesh: FakeFederation) -> None:
     renew_proxies(mesh, START)
     mesh.context().consul("aks").write_mesh_ca_settings({"Provider": "vault", "Config": {}})
