@@ -34,11 +34,15 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
     return tuple(dict.fromkeys(step for name in needed for step in rotations[name]))
 
 
-def find_problem(context: Context) -> MeshkitError | None:
-    """Return why the federation is unhealthy after a rotation, or why requests between datacenters fail."""
+def find_problem(context: Context, names: Sequence[str]) -> MeshkitError | None:
+    """Return why the federation is unhealthy after these rotations, or why requests between datacenters fail.
+
+    The rotation of tokens restarts servers. After that, other datacenters can need minutes to use them again.
+    """
     try:
         require_clusters(context)
-        runner.run(limit_timeout(context), [step for step in STEPS if step.name == verify.TASK])
+        waiting = context if tokens.TASK in names else limit_timeout(context)
+        runner.run(waiting, [step for step in STEPS if step.name == verify.TASK])
     except MeshkitError as error:
         return error
     return None

@@ -11,7 +11,6 @@ import pytest
 
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, officially
-from fakes.workloads import Rollout
 from meshkit.errors import DeadlineError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.rotation import catalog
@@ -33,6 +32,12 @@ def check_tokens(mesh: FakeFederation, old: FederationSecrets) -> None:
     assert not set(new.tokens.values()) & set(old.tokens.values())
     for name in mesh.clusters:
         assert set(mesh.wan.store(name).tokens) == {token.reveal() for token in new.tokens.values()}
+
+
+def cut_for_a_while(mesh: FakeFederation) -> None:
+    """Separate the datacenters for longer than a rotation's usual health check waits."""
+    mesh.wan.cut("aks", "eks")
+    mesh.clock.at(mesh.clock.monotonic() + 3 * HEALTH_TIMEOUT_S, lambda: mesh.wan.heal("aks", "eks"))
 
 
 def test_rotation_replaces_all_tokens(mesh: FakeFederation) -> None:
@@ -68,13 +73,15 @@ def test_rotation_continues_after_interruption_at_any_write(create: Callable[[],
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_only_interrupted_rotation_waits_long_for_health(mesh: FakeFederation, *, is_interrupted: bool) -> None:
     runner.run(mesh.context(), STEPS[:-2] if is_interrupted else ())
-    mesh.clusters["aks"].rollouts["StatefulSet", "consul", "consul-server"] = Rollout(polls=100)
-    mesh.clusters["aks"].settle("StatefulSet", "consul", "consul-server")
-    context = replace(mesh.context(), timeout_s=600)
-    begin = context.clock.monotonic()
+    cut_for_a_while(mesh)
     with nullcontext() if is_interrupted else pytest.raises(DeadlineError):
-        runner.run(context, [CHECK])
-    assert (context.clock.monotonic() - begin > 1.5 * HEALTH_TIMEOUT_S) == is_interrupted
+        runner.run(mesh.context(timeout_s=600), [CHECK])
+
+
+@pytest.mark.parametrize(("name", "is_healthy"), [("tokens", True), ("gossip-key", False)])
+def test_last_check_waits_long_only_after_restarts(mesh: FakeFederation, name: str, *, is_healthy: bool) -> None:
+    cut_for_a_while(mesh)
+    assert (catalog.find_problem(mesh.context(timeout_s=600), [name]) is None) == is_healthy
 
 
 def test_rotation_finishes_that_of_interrupted_removal(mesh: FakeFederation) -> None:
