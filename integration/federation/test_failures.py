@@ -9,7 +9,7 @@ import pytest
 import yaml
 from federation.mesh import INTERRUPTED, VERIFYING, Mesh, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = pytest.mark.lab
 
 
 def write_file(mesh: Mesh, place: Path, image: str) -> str:

@@ -16,7 +16,7 @@ from federation.mesh import SETTLED_S, Mesh
 
 from meshkit.lab.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = pytest.mark.lab
 
 RTT_S = 2 * DELAY_S
 SLACK_S = 0.035

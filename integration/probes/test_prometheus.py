@@ -12,7 +12,7 @@ from probes.scraper import Prometheus, prometheus
 
 from charts.rendering import find, meshkit_values, render, with_value
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 DOWN = "MeshProbePairDown"
 

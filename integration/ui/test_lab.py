@@ -16,7 +16,7 @@ from browser import Browser
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from ui.page import is_down, show, until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 MAX_DELAY_S = 30.0
 START_S = 120.0

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 import signal
-from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,21 +17,21 @@ from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.destroys_federation]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 OLD, NEW, UNAVAILABLE = "1.22.7", "1.22.8", "1.22.9"
 
 
 @pytest.fixture(scope="module")
-def mesh(federated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Mesh]:
-    """Load newer images into the federation's nodes. Only the primary's nodes get the newest image."""
+def mesh(unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory) -> Mesh:
+    """Return a federation whose nodes have newer images. Only the primary's nodes have the newest image."""
     folder = tmp_path_factory.mktemp("images")
-    first, second = federated.names
+    first, second = unfederated.names
     for version, names in {NEW: (first, second), UNAVAILABLE: (first,)}.items():
         clusters = [argument for name in names for argument in ("--cluster", name)]
-        federated.meshkit("lab", "load", str(_change_tag(folder, version)), *clusters)
-    yield federated
-    federated.destroy()  # other modules need the old version
+        unfederated.meshkit("lab", "load", str(_change_tag(folder, version)), *clusters)
+    unfederated.federate()
+    return unfederated
 
 
 def test_upgrade_continues_after_interruption(mesh: Mesh) -> None:
