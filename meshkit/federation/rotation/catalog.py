@@ -37,12 +37,12 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
 def find_problem(context: Context, names: Sequence[str]) -> MeshkitError | None:
     """Return why the federation is unhealthy after these rotations, or why requests between datacenters fail.
 
-    The rotation of tokens restarts servers. After that, other datacenters can need minutes to use them again.
+    After a rotation of tokens, use the full timeout, because datacenters can need minutes to reach restarted servers.
     """
     try:
         require_clusters(context)
-        waiting = context if tokens.TASK in names else limit_timeout(context)
-        runner.run(waiting, [step for step in STEPS if step.name == verify.TASK])
+        check_context = context if tokens.TASK in names else limit_timeout(context)
+        runner.run(check_context, [step for step in STEPS if step.name == verify.TASK])
     except MeshkitError as error:
         return error
     return None

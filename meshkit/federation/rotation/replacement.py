@@ -11,12 +11,12 @@ from meshkit.federation.context import Context
 from meshkit.federation.install import gateway_replacement, manifests
 from meshkit.federation.runner import Step
 from meshkit.federation.state import shared_state
-from meshkit.federation.state.secrets import FederationSecrets
+from meshkit.federation.state.secrets import TOKEN_NAMES, FederationSecrets
 from meshkit.federation.steps import verify
 from meshkit.model import Datacenter
 
 HEALTH_TIMEOUT_S = 60.0
-"""The time in seconds that a federation has to become healthy before a rotation."""
+"""Seconds to wait for a healthy federation before and after a rotation, unless the rotation has restarted servers."""
 
 
 @dataclass(frozen=True)
@@ -119,10 +119,11 @@ def require_clusters(context: Context) -> None:
 def _check(context: Context) -> None:
     require_clusters(context)
     context.each(lambda dc: gateway_replacement.finish_interrupted(context, "check", dc))
-    # An interrupted rotation may have restarted the primary's only server. That server can't rejoin the WAN pool until
-    # another server contacts it, which can take more than a minute.
+    # An interrupted rotation of tokens may have restarted the primary's only server. That server can't rejoin the WAN
+    # pool until another server contacts it, which can take more than a minute.
     secrets = context.state.secrets()
-    verify.verify_pairs(context if secrets and secrets.retired else limit_timeout(context), ())
+    is_interrupted = secrets and secrets.retired.keys() & TOKEN_NAMES
+    verify.verify_pairs(context if is_interrupted else limit_timeout(context), ())
 
 
 CHECK = Step(

@@ -34,7 +34,7 @@ def check_tokens(mesh: FakeFederation, old: FederationSecrets) -> None:
         assert set(mesh.wan.store(name).tokens) == {token.reveal() for token in new.tokens.values()}
 
 
-def cut_for_a_while(mesh: FakeFederation) -> None:
+def cut_link_beyond_health_timeout(mesh: FakeFederation) -> None:
     """Separate the datacenters for longer than a rotation's usual health check waits."""
     mesh.wan.cut("aks", "eks")
     mesh.clock.at(mesh.clock.monotonic() + 3 * HEALTH_TIMEOUT_S, lambda: mesh.wan.heal("aks", "eks"))
@@ -70,18 +70,18 @@ def test_rotation_continues_after_interruption_at_any_write(create: Callable[[],
         check_tokens(mesh, old)
 
 
-@pytest.mark.parametrize("is_interrupted", [False, True])
-def test_only_interrupted_rotation_waits_long_for_health(mesh: FakeFederation, *, is_interrupted: bool) -> None:
-    runner.run(mesh.context(), STEPS[:-2] if is_interrupted else ())
-    cut_for_a_while(mesh)
-    with nullcontext() if is_interrupted else pytest.raises(DeadlineError):
+@pytest.mark.parametrize("name", ["tokens", "gossip-key"])
+def test_first_check_uses_full_timeout_only_after_interrupted_token_rotation(mesh: FakeFederation, name: str) -> None:
+    runner.run(mesh.context(), catalog.ROTATIONS[name][:-1])
+    cut_link_beyond_health_timeout(mesh)
+    with nullcontext() if name == "tokens" else pytest.raises(DeadlineError):
         runner.run(mesh.context(timeout_s=600), [CHECK])
 
 
-@pytest.mark.parametrize(("name", "is_healthy"), [("tokens", True), ("gossip-key", False)])
-def test_last_check_waits_long_only_after_restarts(mesh: FakeFederation, name: str, *, is_healthy: bool) -> None:
-    cut_for_a_while(mesh)
-    assert (catalog.find_problem(mesh.context(timeout_s=600), [name]) is None) == is_healthy
+@pytest.mark.parametrize("name", ["tokens", "gossip-key"])
+def test_last_check_uses_full_timeout_only_after_token_rotation(mesh: FakeFederation, name: str) -> None:
+    cut_link_beyond_health_timeout(mesh)
+    assert (catalog.find_problem(mesh.context(timeout_s=600), [name]) is None) == (name == "tokens")
 
 
 def test_rotation_finishes_that_of_interrupted_removal(mesh: FakeFederation) -> None:
