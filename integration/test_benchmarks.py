@@ -11,7 +11,7 @@ import pytest
 from clusters import Lab
 from federation.mesh import Mesh
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.slow  # runs before the modules that share a federation, so it may destroy its own
 SCRIPTS = Path(__file__).parent.parent / "scripts"
 
 

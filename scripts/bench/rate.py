@@ -2,7 +2,7 @@
 
 All probers send requests to the same responder on loopback, which runs on another CPU core. Each prober runs at several
 rates, up to a rate that no prober can reach. The result is the best rate with at most 1% failed probes, because
-overloaded probers mostly report timeouts.
+overloaded probers mostly report timeouts. With --quick, each prober runs at one moderate rate, which is not its best.
 """
 
 from __future__ import annotations

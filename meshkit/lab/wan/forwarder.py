@@ -214,9 +214,9 @@ def main(folder: Path) -> None:
         with contextlib.suppress(OSError):
             # All clusters share this process, so it must not inherit imprecise timers from the command that started it.
             Path("/proc/self/timerslack_ns").write_text("1000", encoding="ascii")
-            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
         with contextlib.suppress(OSError):
-            # With normal priority, packets arrive late on a busy machine.
+            # With batch scheduling or normal priority, packets arrive late on a busy machine.
+            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
             os.setpriority(os.PRIO_PROCESS, 0, PRIORITY)
         path = folder / "control.sock"
         path.unlink(missing_ok=True)
