@@ -48,9 +48,11 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     made = Lab(PAIR, folder / "kubeconfig", folder / "state")
     for name in (*PAIR, THIRD):
         made.meshkit("lab", "down", name, check=False)
-    made.meshkit("lab", "up", *PAIR, *WAN)
-    yield made
-    made.meshkit("lab", "down", *PAIR)
+    try:
+        made.meshkit("lab", "up", *PAIR, *WAN)
+        yield made
+    finally:  # also after Ctrl-C during the start
+        made.meshkit("lab", "down", *PAIR)
 
 
 @pytest.fixture(scope="session", autouse=True)
