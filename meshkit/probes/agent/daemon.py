@@ -44,7 +44,6 @@ class AgentDaemon:
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
-        self._stopping = threading.Event()
         self._start_probes(self._source.read_copy())
         self.tasks = self._create_tasks()
 
@@ -62,11 +61,13 @@ class AgentDaemon:
             work["otlp"] = self._export, settings.otlp.interval_s
         return {name: PeriodicTask(name, run, most_s) for name, (run, most_s) in work.items()}
 
-    def run(self) -> None:
-        """Run the agent until ``stop`` is called, then store the last results."""
+    def start(self) -> None:
+        """Start the periodic tasks."""
         for task in self.tasks.values():
             task.start()
-        self._stopping.wait()
+
+    def stop(self) -> None:
+        """Stop the probes and the periodic tasks, and store the last results."""
         for task in self.tasks.values():
             task.stop()
         self.prober.stop()
@@ -74,10 +75,6 @@ class AgentDaemon:
         last = threading.Thread(target=self._store_last_results, daemon=True)
         last.start()
         last.join(LAST_FLUSH_S)
-
-    def stop(self) -> None:
-        """Make ``run`` store the last results and return. Signal handlers may call this method."""
-        self._stopping.set()
 
     def _start_probes(self, schedule: ProbeSchedule) -> None:
         identity = self.config.identity.directory if self.config.identity else ""

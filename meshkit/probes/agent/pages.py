@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import os
 import platform
 import signal
 import threading
@@ -25,8 +26,7 @@ from meshkit.probes.agent.server import Page, Server, create_json_page, create_s
 def serve(settings: Config) -> int:
     """Run an agent until it receives SIGTERM or SIGINT, and return the exit code."""
     agent = AgentDaemon(settings)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: agent.stop())
+    signals = _redirect_signals()
     pages = Pages(agent)
     by_path = {
         "/metrics": pages.metrics,
@@ -37,10 +37,25 @@ def serve(settings: Config) -> int:
     server = create_server(settings.address, settings.listen, by_path)
     threading.Thread(target=_serve, args=[server], name="server", daemon=True).start()
     log_event("serving", port=server.server_address[1], source=settings.source)
-    agent.run()
+    agent.start()
+    os.read(signals, 1)
+    agent.stop()
     server.server_close()
     log_event("ended")
     return 0
+
+
+def _redirect_signals() -> int:
+    """Return a file descriptor that becomes readable after SIGTERM or SIGINT.
+
+    Linux can deliver a signal to any thread. A handler would then not run, because the main thread keeps waiting.
+    """
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: None)
+    return reader
 
 
 def _serve(server: Server) -> None:

@@ -143,4 +143,4 @@ class Agent:
         """Send a signal to the agent, and return its exit code."""
         assert self.process
         self.process.send_signal(number)
-        return self.process.wait(10)
+        return self.process.wait(DEADLINE_S)

@@ -12,7 +12,7 @@ import pytest
 from meshkit.probes import bundle
 from meshkit.probes.agent.store import read_chunks
 from probes import responders
-from probes.agent.agents import Agent, probe, until
+from probes.agent.agents import DEADLINE_S, Agent, probe, until
 from probes.agent.servers import FakeKubernetes, serving
 
 
@@ -106,6 +106,18 @@ def test_killed_prober_is_restarted(agent: Agent, kubernetes: FakeKubernetes, ta
         before = agent.sent()
         until(lambda: agent.sent() > before, "it probes again, by the same schedule")
         assert any(event["event"] == "prober_ended" and event["status"] == -9 for event in agent.events)
+
+
+def test_agent_ends_if_another_thread_receives_sigterm(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
+    kubernetes.schedule([probe("up", target)])
+    with agent.running():
+        assert agent.process
+        tasks = Path(f"/proc/{agent.process.pid}/task")
+        earlier = {int(task.name) for task in tasks.iterdir()}
+        until(lambda: agent.sent() > 5, "samples")
+        lasting = earlier & {int(task.name) for task in tasks.iterdir()}
+        os.kill(max(lasting - {agent.process.pid}), signal.SIGTERM)  # Linux prefers the thread with this ID
+        assert agent.process.wait(DEADLINE_S) == 0
 
 
 def test_prober_ends_with_daemon(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
