@@ -9,7 +9,11 @@ SCRIPT = Path(__file__).parents[1] / "scripts" / "test-totals"
 UNIT = """<testsuites><testsuite>
 <testcase classname="tests.a" name="passes"/>
 <testcase classname="tests.a" name="skipped"><skipped/></testcase>
-<testcase classname="tests.a" name="fails"><failure/></testcase>
+<testcase classname="tests.a" name="fails"><failure>def test_fails():
+&gt;       assert 1 == 2
+E       assert 1 == 2
+
+tests/a.py:2: AssertionError</failure></testcase>
 </testsuite></testsuites>"""
 INTEGRATION = '<testsuites><testsuite><testcase classname="b" name="passes"/></testsuite></testsuites>'
 
@@ -21,4 +25,13 @@ def test_totals_add_stages_and_list_failures(tmp_path: Path) -> None:
 
     done = subprocess.run([SCRIPT, tmp_path, "lint", "unit tests"], capture_output=True, text=True, check=True)
 
-    assert done.stdout.splitlines() == ["FAILED tests.a::fails", "FAILED lint", "2 passed, 2 failed"]
+    assert done.stdout.splitlines() == [
+        "-- tests.a::fails",
+        ">       assert 1 == 2",
+        "E       assert 1 == 2",
+        "tests/a.py:2: AssertionError",
+        "",
+        "FAILED tests.a::fails",
+        "FAILED lint",
+        "2 passed, 2 failed",
+    ]
