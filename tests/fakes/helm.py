@@ -14,6 +14,7 @@ import yaml
 
 from fakes.definitions import DEFINITION
 from fakes.kube import FakeCluster, Rollout
+from meshkit import yaml_loader
 from meshkit.backends.base import HelmRelease, InstalledChart, Manifest, Ref
 from meshkit.errors import MeshkitError
 
@@ -241,7 +242,7 @@ class FakeHelm:
 def _chart(where: str, chart: Path | str) -> InstalledChart:
     """Return a chart's Chart.yaml. Raise MeshkitError for an unknown chart."""
     try:
-        read = yaml.safe_load(_described(Path(chart)))
+        read = yaml.load(_described(Path(chart)), yaml_loader.SAFE)  # noqa: S506 - a safe loader
     except OSError as error:
         raise MeshkitError(f"helm: path {Path(chart).name!r} not found", scope=where) from error
     if read["name"] not in _WORKLOADS:
