@@ -187,7 +187,7 @@ def test_server_connections_have_their_protocol(federated: Mesh) -> None:
     with capturing(federated, FIRST, "--sni", "*.consul") as capture:
         federated.kubectl(SECOND, "delete", "pod", "consul-server-0")
         federated.kubectl(SECOND, "rollout", "status", "statefulset/consul-server", "--timeout=120s")
-        wait_for(lambda: federated.status()["healthy"], "both datacenters see each other")
+        federated.wait_until_healthy()
         document, _ = capture.ended()
     assert wanted <= {each["destination"] for each in document["destinations"] if each["direction"] == "in"}
     protocols = {p for each in document["connections"] for p in each["alpn"] or ()}

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from typing import Any
 from clusters import Lab
 
 from meshkit.backends.kube import KubeClient
+from meshkit.errors import DeadlineError
 from meshkit.lab.waiting import wait_until
 
 NAME = "mesh"
@@ -77,6 +79,29 @@ class Mesh:
     def checks(self) -> list[dict[str, str]]:
         """Return the results of all checks."""
         return list(json.loads(self.meshkit("check", "--output", "json", check=False).stdout))
+
+    def wait_until_healthy(self) -> None:
+        """Wait until ``meshkit status`` reports a healthy federation."""
+        wait_for(lambda: bool(self.status()["healthy"]), "a healthy status")
+
+    def wait_for_checks(
+        self, is_acceptable: Callable[[dict[str, str]], bool] = lambda result: result["verdict"] == "pass"
+    ) -> list[dict[str, str]]:
+        """Wait until all checks have acceptable results, and return the results.
+
+        After servers have restarted, a check can fail again although it has already passed.
+        """
+        results: list[dict[str, str]] = []
+
+        def are_acceptable() -> bool:
+            results[:] = self.checks()
+            return all(map(is_acceptable, results))
+
+        with suppress(DeadlineError):  # the assertion shows the results
+            wait_for(are_acceptable, "acceptable results")
+        unacceptable = [f"{result['code']}: {result['detail']}" for result in results if not is_acceptable(result)]
+        assert not unacceptable, "\n".join(unacceptable)
+        return results
 
     def intentions(self) -> list[tuple[str, str, str]]:
         """Return the source, destination and action of each intention."""

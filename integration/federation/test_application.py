@@ -28,7 +28,7 @@ def page(federated: Mesh) -> Iterator[str]:
         yield f"http://127.0.0.1:{port}/upload-image"
     finally:
         federated.meshkit("lab", "heal", *federated.names)
-        wait_for(lambda: bool(federated.status()["healthy"]), "a healthy status")
+        federated.wait_until_healthy()
         federated.meshkit("demo", "--app-only", "--down")
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from federation.mesh import INTERRUPTED, VERIFYING, Mesh, wait_for
+from federation.mesh import INTERRUPTED, VERIFYING, Mesh
 
 pytestmark = pytest.mark.lab
 
@@ -38,7 +38,7 @@ def test_missing_image_is_reported_soon(restored: Mesh, tmp_path: Path) -> None:
     assert "lookup registry.invalid" in error
     assert "container mesh-gateway: " in done.stderr
     assert still_works, "the old gateway still runs"
-    wait_for(lambda: bool(restored.status()["healthy"]), "a healthy status")
+    restored.wait_until_healthy()
 
 
 def test_ctrl_c_during_verification_removes_intentions(restored: Mesh) -> None:
@@ -69,4 +69,4 @@ def test_deleted_object_is_restored(restored: Mesh, thing: str, planned: str) ->
     restored.federate()
 
     assert restored.kubectl(second, "get", thing, "-o", "name")
-    wait_for(lambda: bool(restored.status()["healthy"]), "a healthy status")
+    restored.wait_until_healthy()

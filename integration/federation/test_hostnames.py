@@ -62,7 +62,7 @@ def _serve(mesh: Mesh, name: str, corefile: str) -> None:
 
 def test_consul_only_gets_host_names(named: Mesh) -> None:
     # All checks pass except one, because this machine can't resolve the names.
-    wait_for(lambda: bool(named.status()["healthy"]), "a healthy status")
+    named.wait_until_healthy()
     first, second = named.names
     assert [dc["gateway"]["address"] for dc in named.status()["datacenters"]] == [host(first), host(second)]
     failed = {check["code"]: check["verdict"] for check in named.checks() if check["verdict"] != "pass"}
@@ -79,4 +79,4 @@ def test_changed_address_is_used_without_meshkit(named: Mesh) -> None:
     wait_for(lambda: named.request(first, second) == "", "requests that end when the name leads nowhere")
     resolve(named, there)
     wait_for(lambda: named.request(first, second) == second, "requests that come back with the name")
-    wait_for(lambda: bool(named.status()["healthy"]), "a healthy status")
+    named.wait_until_healthy()

@@ -17,7 +17,7 @@ def cut(federated: Mesh) -> Iterator[Mesh]:
     federated.meshkit("lab", "cut", *federated.names)
     yield federated
     federated.meshkit("lab", "heal", *federated.names)
-    wait_for(lambda: bool(federated.status()["healthy"]), "a healthy status")
+    federated.wait_until_healthy()
 
 
 def test_cut_link_is_reported_and_recovers(cut: Mesh) -> None:
@@ -40,8 +40,8 @@ def test_cut_link_is_reported_and_recovers(cut: Mesh) -> None:
     # Serf marks a server as failed 30 s after the first lost ping, even if the link has just been restored.
     wait_for(lambda: has_failed(cut, "wan_member_not_alive"), "a server that is marked as failed")
     cut.meshkit("lab", "heal", *cut.names)
-    wait_for(lambda: all(result["verdict"] == "pass" for result in cut.checks()), "checks that pass")
-    wait_for(lambda: bool(cut.status()["healthy"]), "a healthy status")
+    cut.wait_for_checks()
+    cut.wait_until_healthy()
 
 
 def has_failed(mesh: Mesh, code: str) -> bool:

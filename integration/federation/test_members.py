@@ -36,7 +36,7 @@ def test_third_datacenter_joins(joined: Mesh, member: str) -> None:
 
     Requests from and to the new datacenter succeed, and the primary stays the same.
     """
-    wait_for(lambda: bool(joined.status()["healthy"]), "a healthy status")
+    joined.wait_until_healthy()
     status = joined.status()
     assert [dc["name"] for dc in status["datacenters"] if dc["primary"]] == [joined.names[0]]
     assert len(status["links"]) == 6
@@ -66,8 +66,8 @@ def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
     assert "namespace/consul" not in joined.lab.kubectl(member, "get", "namespaces", "-o", "name").split()
     assert joined.lab.kubectl(member, "get", "persistentvolumes", "-o", "name") == ""
     assert datacenters(joined) == list(joined.names)
-    wait_for(lambda: bool(joined.status()["healthy"]), "a healthy status of the two that stay")
-    assert {r["verdict"] for r in joined.checks()} == {"pass"}
+    joined.wait_until_healthy()
+    joined.wait_for_checks()
     assert member not in joined.kubectl(joined.names[0], "exec", "consul-server-0", "--", *WAN_MEMBERS)
 
 
@@ -86,7 +86,7 @@ def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> Non
 
     assert {name for name, _ in joined.identity().items() - before.items()} == {"secrets.json", "meshkit-gossip"}
     assert datacenters(joined) == list(joined.names)
-    wait_for(lambda: {r["verdict"] for r in joined.checks()} == {"pass"}, "checks that pass for the two that stay")
+    joined.wait_for_checks()
 
 
 CONSUL = "CONSUL_HTTP_ADDR=https://127.0.0.1:8501 CONSUL_CACERT=/consul/tls/ca/ca.crt"

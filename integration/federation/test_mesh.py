@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from typing import Any
 from xml.etree import ElementTree as ET
 
 import pytest
 from federation.mesh import SERVER, Mesh, wait_for, writes
 
-from meshkit.errors import DeadlineError
 from meshkit.lab import cluster_registry
 
 pytestmark = pytest.mark.lab
@@ -52,7 +50,7 @@ def test_second_run_and_dry_run_change_nothing(federated: Mesh) -> None:
 
 
 def test_status_json_has_expected_values(federated: Mesh) -> None:
-    wait_for(lambda: bool(federated.status()["healthy"]), "a healthy status")
+    federated.wait_until_healthy()
     seen = federated.status()
 
     assert seen["federation"] == "mesh"
@@ -82,15 +80,7 @@ def test_status_works_without_state_directory(other_machine: Mesh) -> None:
 
 
 def test_checks_pass_as_json_and_junit(federated: Mesh) -> None:
-    results: list[dict[str, str]] = []
-
-    def passed() -> bool:
-        results[:] = federated.checks()
-        return all(result["verdict"] == "pass" for result in results)
-
-    with suppress(DeadlineError):  # the assertion says more
-        wait_for(passed, "all checks to pass")
-    assert [result for result in results if result["verdict"] != "pass"] == []
+    results = federated.wait_for_checks()
     assert all(set(r) == {"code", "category", "check", "verdict", "detail", "hint"} for r in results)
     suites = ET.fromstring(federated.meshkit("check", "--output", "junit").stdout)  # noqa: S314 - our own output
     assert len(suites.findall("testsuite/testcase")) == len(results) > 10

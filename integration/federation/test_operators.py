@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 from clusters import Lab
-from federation.mesh import NAMESPACE, Mesh, wait_for, writes
+from federation.mesh import NAMESPACE, Mesh, writes
 
 from fakes import installations
 from meshkit.backends.base import Ref
@@ -67,7 +67,7 @@ def test_lost_state_directory_is_restored_from_the_clusters(federated: Mesh, sec
     assert writes(second.federate()) == []
 
     assert second.identity()["secrets.json"] == federated.identity()["secrets.json"]
-    wait_for(lambda: bool(second.status()["healthy"]), "a healthy status")
+    second.wait_until_healthy()
 
 
 def test_ca_key_moves_to_another_machine(federated: Mesh, second: Mesh, tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from federation.mesh import NAMESPACE, Mesh, wait_for, writes
+from federation.mesh import NAMESPACE, Mesh, writes
 
 from meshkit.federation.install import charts
 from meshkit.lab import toolchain
@@ -48,7 +48,7 @@ def write(mesh: Mesh, folder: Path) -> Path:
 
 def test_numbers_of_servers_and_gateways(configured: Mesh) -> None:
     """The primary has three servers with one leader, and two gateways. The secondary has one server and one gateway."""
-    wait_for(lambda: bool(configured.status()["healthy"]), "a healthy status")
+    configured.wait_until_healthy()
     first, second = configured.status()["datacenters"]
     if first["primary"]:
         first, second = second, first
@@ -88,7 +88,7 @@ def test_expired_certificate_is_replaced_without_restarts(
     assert [(change["action"], change["datacenter"]) for change in steps["certificates"]] == [("replace", primary)]
     assert steps["datacenters"] == []
     assert list_servers(configured, primary).items() >= before.items()
-    wait_for(lambda: bool(configured.status()["healthy"]), "a healthy status")
+    configured.wait_until_healthy()
 
 
 def list_servers(mesh: Mesh, context: str) -> dict[str, tuple[str, int]]:

@@ -85,11 +85,11 @@ def test_lost_primary_is_recovered_in_new_cluster(loss: Loss, expire_certificate
         mesh.meshkit("lab", "up", new, *WAN)
         passphrase = ("--ca-passphrase-file", str(loss.backup.with_name("passphrase")))
         mesh.meshkit("recover", loss.primary, "--context", new, "--from", str(loss.backup), "--yes", *passphrase)
-    assert set(results) == {"passed"}
+    assert [result for result in results if result != "passed"] == []
     assert len(results) > 100
     assert mesh.intentions() == intentions
     assert mesh.elsewhere(loss.backup.parent / "state").intentions() == intentions
-    assert {check["verdict"] for check in mesh.checks()} == {"pass"}
+    mesh.wait_for_checks()
     assert (mesh.folder / "secrets.json").read_bytes() == secrets
 
 
@@ -105,10 +105,13 @@ def check_commands_without_primary(loss: Loss) -> None:
         links = {(link["from"], link["to"]): link["healthy"] for link in status["links"]}
         return bool(links[loss.others] and links[loss.others[::-1]])
 
+    def is_acceptable(result: dict[str, str]) -> bool:
+        is_expected = loss.primary in result["detail"] or result["code"] == "acl_replication_failed"
+        return result["verdict"] != "fail" or is_expected
+
     wait_for(are_others_healthy, "healthy links between the remaining datacenters")
-    results = json.loads(loss.unreachable("check", "-o", "json"))
-    failed = [found["detail"] for found in results if found["verdict"] == "fail"]
-    assert all(loss.primary in detail or "ACL replication failed" in detail for detail in failed), failed
+    loss.mesh.wait_for_checks(is_acceptable)
+    loss.unreachable("check")
     cause = json.loads(loss.mesh.meshkit("trace", source, target, "-o", "json").stdout)["cause"]
     assert cause is None or cause["severity"] == "warning", cause  # about the lost primary
     loss.mesh.meshkit("probe", "run", *loss.others, "--count", "3")
