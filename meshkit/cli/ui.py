@@ -20,7 +20,7 @@ from meshkit.cli.options import ExistingFederation
 
 app = App()
 
-TIMEOUT_S, END_S = 30.0, 2.0
+TIMEOUT_S, END_S, POLL_S = 30.0, 2.0, 0.5
 OPEN_S = 60.0
 """Seconds after which the file with the page's address is deleted. Until then, the browser can read the file."""
 
@@ -102,7 +102,8 @@ def _print_addresses(create_address: Callable[[], str], stack: ExitStack | None)
         with suppress(OSError):  # the terminal was closed
             for _ in sys.stdin:
                 typer.echo(create_address())
-    threading.Event().wait()
+    while True:  # one endless wait would miss a signal that another thread receives
+        threading.Event().wait(POLL_S)
 
 
 def _open_browser(address: str, stack: ExitStack) -> bool:

@@ -6,14 +6,17 @@ result.
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Hashable, Mapping, Sequence
+from time import monotonic
 from typing import Any, TypeVar
 
 from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
 
 K = TypeVar("K", bound=Hashable)
 Call = Callable[[], Any]
+POLL_S = 0.5
 
 
 class NoResponseError(UnreachableError, DeadlineError):
@@ -36,8 +39,6 @@ def call_all(
         for key, call in running.items()
         for number in range(len(call.alternatives))
     ]
-    for thread in threads:
-        thread.start()
 
     def has_ended() -> bool:
         for call in running.values():
@@ -45,18 +46,27 @@ def call_all(
         return all(call.has_ended for call in running.values())
 
     try:
+        for thread in threads:
+            thread.start()
         with changed:
-            changed.wait_for(has_ended, timeout_s)
+            _wait_for(changed, has_ended, timeout_s)
             results = {key: call.get_result() for key, call in running.items() if call.results}
             errors = {key: call.get_error(timeout_s) for key, call in running.items() if not call.results}
     except BaseException as error:
         if cancel:
             if isinstance(error, KeyboardInterrupt):
                 cancel()
-            for thread in threads:
+            for thread in filter(threading.Thread.is_alive, threads):
                 thread.join()
         raise
     return results, errors
+
+
+def _wait_for(changed: threading.Condition, condition: Callable[[], bool], timeout_s: float | None) -> None:
+    """Wait in short steps, because Ctrl-C does not interrupt a wait if another thread receives the signal."""
+    end = math.inf if timeout_s is None else monotonic() + timeout_s
+    while not condition() and (remaining_s := end - monotonic()) > 0:
+        changed.wait(min(remaining_s, POLL_S))
 
 
 class _RunningCall:

@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from fakes.faults import signal_other_thread
 from fakes.federation import described
 from meshkit.cli.ui import _open_browser, _print_addresses
 from meshkit.federation.state.state_directory import State
@@ -33,7 +34,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
     return os.environ | {"KUBECONFIG": str(tmp_path / "missing")}
 
 
-def test_first_line_is_address_that_works_for_scripts(environment: dict[str, str]) -> None:
+def test_ui_prints_address_for_scripts_and_ends_after_sigint(environment: dict[str, str]) -> None:
     with subprocess.Popen([*COMMAND, "--port", "0"], stdout=subprocess.PIPE, text=True, env=environment) as process:
         assert process.stdout
         address, _, code = process.stdout.readline().strip().partition("#")
@@ -42,8 +43,11 @@ def test_first_line_is_address_that_works_for_scripts(environment: dict[str, str
             found = json.load(response)
         assert found.keys() >= {"healthy", "problems", "clusters", "paths"}
         assert found["healthy"] is False
-        process.send_signal(signal.SIGINT)
-        assert process.wait(60) == 0
+        signal_other_thread(process.pid, signal.SIGINT)
+        try:
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
 
 
 def test_occupied_port_is_reported(environment: dict[str, str]) -> None:
@@ -61,7 +65,7 @@ def test_closed_terminal_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
         def __iter__(self) -> Iterator[str]:
             raise OSError(errno.EIO, "Input/output error")
 
-    def interrupt(_: threading.Event) -> None:
+    def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
     monkeypatch.setattr(sys, "stdin", ClosedTerminal())

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Literal
 
 from fakes.clock import FakeClock
@@ -115,3 +118,13 @@ class _Watched:
             return found(*args, **kwargs)
 
         return watched
+
+
+def signal_other_thread(pid: int, number: int) -> None:
+    """Send a signal to a process, so that a thread other than the main thread receives it."""
+    for thread in (int(task.name) for task in Path(f"/proc/{pid}/task").iterdir()):
+        if thread != pid:
+            with suppress(ProcessLookupError):  # the thread has just ended
+                os.kill(thread, number)  # Linux prefers the thread with this ID
+                return
+    raise AssertionError("the process has only one thread")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -95,4 +96,17 @@ def test_interrupt_cancels_other_calls() -> None:
 
     with pytest.raises(KeyboardInterrupt):
         call_all({"a": wait, "b": interrupt}, cancel=canceled.set)
+    assert ended == [True]
+
+
+def test_sigint_in_another_thread_cancels_calls() -> None:
+    canceled, ended = threading.Event(), []
+
+    def receive_sigint() -> None:
+        canceled.wait(0.1)  # the main thread starts to wait meanwhile
+        signal.pthread_kill(threading.get_ident(), signal.SIGINT)
+        ended.append(canceled.wait(LIMIT_S))
+
+    with pytest.raises(KeyboardInterrupt):
+        call_all({"a": receive_sigint}, cancel=canceled.set)
     assert ended == [True]

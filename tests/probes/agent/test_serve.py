@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from fakes.faults import signal_other_thread
 from meshkit.probes import bundle
 from meshkit.probes.agent.store import read_chunks
 from probes import responders
@@ -112,11 +113,8 @@ def test_agent_ends_if_another_thread_receives_sigterm(agent: Agent, kubernetes:
     kubernetes.schedule([probe("up", target)])
     with agent.running():
         assert agent.process
-        tasks = Path(f"/proc/{agent.process.pid}/task")
-        earlier = {int(task.name) for task in tasks.iterdir()}
         until(lambda: agent.sent() > 5, "samples")
-        lasting = earlier & {int(task.name) for task in tasks.iterdir()}
-        os.kill(max(lasting - {agent.process.pid}), signal.SIGTERM)  # Linux prefers the thread with this ID
+        signal_other_thread(agent.process.pid, signal.SIGTERM)
         assert agent.process.wait(DEADLINE_S) == 0
 
 
