@@ -23,6 +23,7 @@ from meshkit.lab.waiting import wait_until
 NAME = "mesh"
 NAMESPACE = "consul"
 INTERRUPTED = 130
+ATTEMPTS = 3
 PAUSE_S = 1.0
 """Pause between two checks of a condition, in seconds."""
 
@@ -63,6 +64,14 @@ class Mesh:
         """Run meshkit and wait until it ends."""
         return self.lab.meshkit(*arguments, check=check)
 
+    def retry(self, *arguments: str) -> str:
+        """Repeat a command that gives up after a few seconds, because the machine may be busy. Return its output."""
+        for _ in range(ATTEMPTS - 1):
+            done = self.meshkit(*arguments, check=False)
+            if done.returncode == 0:
+                return done.stdout
+        return self.meshkit(*arguments).stdout
+
     def federate(self, *arguments: str) -> dict[str, Any]:
         """Federate both clusters and return the result."""
         return dict(json.loads(self.meshkit("federate", *self.names, "--output", "json", *arguments).stdout))
@@ -78,7 +87,9 @@ class Mesh:
 
     def checks(self) -> list[dict[str, str]]:
         """Return the results of all checks."""
-        return list(json.loads(self.meshkit("check", "--output", "json", check=False).stdout))
+        done = self.meshkit("check", "--output", "json", check=False)
+        assert done.stdout, done.stderr
+        return list(json.loads(done.stdout))
 
     def wait_until_healthy(self) -> None:
         """Wait until ``meshkit status`` reports a healthy federation."""

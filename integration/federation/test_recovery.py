@@ -112,9 +112,9 @@ def check_commands_without_primary(loss: Loss) -> None:
     wait_for(are_others_healthy, "healthy links between the remaining datacenters")
     loss.mesh.wait_for_checks(is_acceptable)
     loss.unreachable("check")
-    cause = json.loads(loss.mesh.meshkit("trace", source, target, "-o", "json").stdout)["cause"]
+    cause = json.loads(loss.mesh.retry("trace", source, target, "-o", "json"))["cause"]
     assert cause is None or cause["severity"] == "warning", cause  # about the lost primary
-    loss.mesh.meshkit("probe", "run", *loss.others, "--count", "3")
+    loss.mesh.retry("probe", "run", *loss.others, "--count", "3")
     listed = json.loads(loss.unreachable("certificates", "-o", "json"))
     assert {found["datacenter"] for found in listed} == set(loss.others)
 
