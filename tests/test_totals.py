@@ -35,3 +35,13 @@ def test_totals_add_stages_and_list_failures(tmp_path: Path) -> None:
         "FAILED lint",
         "2 passed, 2 failed",
     ]
+
+
+def test_totals_shorten_long_report(tmp_path: Path) -> None:
+    report = "\n".join(f"E {number}" for number in range(100))
+    (tmp_path / "a.xml").write_text(f'<testsuite><testcase name="a"><error>{report}</error></testcase></testsuite>')
+
+    lines = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=True).stdout.splitlines()
+
+    assert {"E 0", "...", "E 99"} <= set(lines)
+    assert "E 50" not in lines
