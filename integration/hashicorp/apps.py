@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
-from hashicorp.pair import PRIMARY, SECONDARY, Official
+from hashicorp.pair import PRIMARY, SECONDARY, Official, wait_for
 
 from meshkit.consul.images import PYTHON
 
@@ -68,7 +69,14 @@ def _apply(official: Official, datacenter: str, name: str, annotations: dict[str
     # With ACLs, the service account must have the name of the service.
     spec = {"serviceAccountName": name, "containers": [container], "terminationGracePeriodSeconds": 0}
     pod: dict[str, Any] = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
+    # After a server's restart, the injector denies pods until it has reconnected.
+    wait_for(lambda: _is_admitted(official, context, pod), f"the injector to admit pod {name}")
     official.apply(context, NAMESPACE, pod)
+
+
+def _is_admitted(official: Official, context: str, pod: dict[str, Any]) -> bool:
+    dry_run = ("-n", NAMESPACE, "create", "--dry-run=server", "-f", "-")
+    return bool(official.kubectl(context, *dry_run, text=json.dumps(pod), check=False))
 
 
 def _server() -> str:
