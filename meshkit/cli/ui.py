@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import time
 import webbrowser
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
@@ -99,11 +100,15 @@ def _print_addresses(create_address: Callable[[], str], stack: ExitStack | None)
         console.say("can't start a browser; open the address above manually")
     if is_terminal:
         console.say("press Enter to print an address for another browser, or Ctrl-C to end")
-        with suppress(OSError):  # the terminal was closed
-            for _ in sys.stdin:
-                typer.echo(create_address())
+        threading.Thread(target=_print_after_enter, args=[create_address], name="terminal", daemon=True).start()
     while True:  # one endless wait would miss a signal that another thread receives
-        threading.Event().wait(POLL_S)
+        time.sleep(POLL_S)
+
+
+def _print_after_enter(create_address: Callable[[], str]) -> None:
+    with suppress(OSError):  # the terminal was closed
+        for _ in sys.stdin:
+            typer.echo(create_address())
 
 
 def _open_browser(address: str, stack: ExitStack) -> bool:

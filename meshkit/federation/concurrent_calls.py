@@ -56,8 +56,9 @@ def call_all(
         if cancel:
             if isinstance(error, KeyboardInterrupt):
                 cancel()
-            for thread in filter(threading.Thread.is_alive, threads):
-                thread.join()
+            for thread in threads:
+                while thread.is_alive():
+                    thread.join(POLL_S)
         raise
     return results, errors
 

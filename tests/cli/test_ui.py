@@ -9,7 +9,6 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 import urllib.request
 import webbrowser
 from collections.abc import Iterator
@@ -21,7 +20,7 @@ import pytest
 
 from fakes.faults import signal_other_thread
 from fakes.federation import described
-from meshkit.cli.ui import _open_browser, _print_addresses
+from meshkit.cli.ui import _open_browser, _print_after_enter
 from meshkit.federation.state.state_directory import State
 
 COMMAND = (str(Path(sys.executable).with_name("meshkit")), "ui", "--no-open")
@@ -58,20 +57,29 @@ def test_occupied_port_is_reported(environment: dict[str, str]) -> None:
     assert f"can't listen on port {port}" in done.stderr
 
 
+def test_enter_prints_new_address_until_sigint(environment: dict[str, str]) -> None:
+    command, (keyboard, terminal) = [*COMMAND, "--port", "0"], os.openpty()
+    with subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, text=True, env=environment) as process:
+        try:
+            assert process.stdout
+            first = process.stdout.readline()
+            os.write(keyboard, b"\n")
+            assert process.stdout.readline() not in (first, "")
+            signal_other_thread(process.pid, signal.SIGINT)
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
+            os.close(keyboard)
+            os.close(terminal)
+
+
 def test_closed_terminal_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
     class ClosedTerminal:
-        isatty = staticmethod(lambda: True)
-
         def __iter__(self) -> Iterator[str]:
             raise OSError(errno.EIO, "Input/output error")
 
-    def interrupt(*_: object) -> None:
-        raise KeyboardInterrupt
-
     monkeypatch.setattr(sys, "stdin", ClosedTerminal())
-    monkeypatch.setattr(threading.Event, "wait", interrupt)
-    with pytest.raises(KeyboardInterrupt):  # the command ends only after a signal
-        _print_addresses(lambda: "http://127.0.0.1:8080/#code", None)
+    _print_after_enter(lambda: pytest.fail("printed an address"))
 
 
 def test_browser_gets_code_from_private_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
