@@ -58,5 +58,5 @@ def test_rotation_continues_after_interruption(scheduled: Mesh, secret: str, ste
     assert code == -signal.SIGKILL
     done = json.loads(scheduled.meshkit("rotate", secret, "-o", "json").stdout)
     assert (done["rotated"], done["healthy"]) == ([secret], True)
-    scheduled.wait_for_checks()
+    assert {check["verdict"] for check in scheduled.checks()} == {"pass"}
     wait_for_probes(scheduled)

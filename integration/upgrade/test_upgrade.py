@@ -41,7 +41,7 @@ def test_upgrade_continues_after_interruption(mesh: Mesh) -> None:
     done = mesh.meshkit("upgrade", "--consul-version", NEW, "--yes")
     assert done.stdout == f"federation mesh runs Consul {NEW}\n"
     assert versions(mesh) == dict.fromkeys(mesh.names, NEW)
-    mesh.wait_until_healthy()
+    assert mesh.status()["healthy"]
     again = json.loads(mesh.meshkit("upgrade", "--consul-version", NEW, "--output", "json").stdout)
     assert [dc["up_to_date"] for dc in again["datacenters"]] == [True, True]
 
@@ -61,7 +61,7 @@ def test_command_in_hint_reverts_failed_upgrade(mesh: Mesh) -> None:
     assert back, failed.stderr
     mesh.meshkit(*back[1].split(), "--yes")
     assert versions(mesh) == dict.fromkeys(mesh.names, NEW)
-    mesh.wait_until_healthy()
+    assert mesh.status()["healthy"]
 
 
 def versions(mesh: Mesh) -> dict[str, str]:
