@@ -65,7 +65,7 @@ class Mesh:
         return self.lab.meshkit(*arguments, check=check)
 
     def retry(self, *arguments: str) -> str:
-        """Repeat a command that gives up after a few seconds, because the machine may be busy. Return its output."""
+        """Run meshkit up to ATTEMPTS times, and return its output. Short timeouts can expire on a busy machine."""
         for _ in range(ATTEMPTS - 1):
             done = self.meshkit(*arguments, check=False)
             if done.returncode == 0:
@@ -104,12 +104,12 @@ class Mesh:
         """
         results: list[dict[str, str]] = []
 
-        def are_acceptable() -> bool:
+        def has_acceptable_results() -> bool:
             results[:] = self.checks()
             return all(map(is_acceptable, results))
 
         with suppress(DeadlineError):  # the assertion shows the results
-            wait_for(are_acceptable, "acceptable results")
+            wait_for(has_acceptable_results, "acceptable results")
         unacceptable = [f"{result['code']}: {result['detail']}" for result in results if not is_acceptable(result)]
         assert not unacceptable, "\n".join(unacceptable)
         return results

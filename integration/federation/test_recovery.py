@@ -46,7 +46,7 @@ class Loss:
         source, target = (f"mesh-probe-{name}" for name in self.others)
         return source, target
 
-    def unreachable(self, *arguments: str) -> str:
+    def expect_unreachable(self, *arguments: str) -> str:
         """Run a meshkit command, check that it reports the unreachable primary, and return its output."""
         done = self.mesh.meshkit(*arguments, check=False)
         assert done.returncode in (1, 3), done.stdout + done.stderr
@@ -96,12 +96,12 @@ def test_lost_primary_is_recovered_in_new_cluster(loss: Loss, expire_certificate
 def check_commands_without_primary(loss: Loss) -> None:
     """Renew a certificate, then check that the other commands describe the remaining datacenters."""
     source, target = (f"{name}/mesh-probe-{name}" for name in loss.others)
-    renewed = json.loads(loss.unreachable("rotate", "certificates", "--if-due", "-o", "json"))
+    renewed = json.loads(loss.expect_unreachable("rotate", "certificates", "--if-due", "-o", "json"))
     assert renewed["rotated"] == ["certificates"]
-    assert loss.unreachable("rotate", "gossip-key", "--yes") == ""
+    assert loss.expect_unreachable("rotate", "gossip-key", "--yes") == ""
 
     def are_others_healthy() -> bool:
-        status = json.loads(loss.unreachable("status", "-o", "json"))
+        status = json.loads(loss.expect_unreachable("status", "-o", "json"))
         links = {(link["from"], link["to"]): link["healthy"] for link in status["links"]}
         return bool(links[loss.others] and links[loss.others[::-1]])
 
@@ -111,11 +111,11 @@ def check_commands_without_primary(loss: Loss) -> None:
 
     wait_for(are_others_healthy, "healthy links between the remaining datacenters")
     loss.mesh.wait_for_checks(is_acceptable)
-    loss.unreachable("check")
+    loss.expect_unreachable("check")
     cause = json.loads(loss.mesh.retry("trace", source, target, "-o", "json"))["cause"]
     assert cause is None or cause["severity"] == "warning", cause  # about the lost primary
     loss.mesh.retry("probe", "run", *loss.others, "--count", "3")
-    listed = json.loads(loss.unreachable("certificates", "-o", "json"))
+    listed = json.loads(loss.expect_unreachable("certificates", "-o", "json"))
     assert {found["datacenter"] for found in listed} == set(loss.others)
 
 

@@ -26,7 +26,7 @@ from meshkit.probes.agent.server import Page, Server, create_json_page, create_s
 def serve(settings: Config) -> int:
     """Run an agent until it receives SIGTERM or SIGINT, and return the exit code."""
     agent = AgentDaemon(settings)
-    signals = _redirect_signals()
+    signal_fd = _redirect_signals()
     pages = Pages(agent)
     by_path = {
         "/metrics": pages.metrics,
@@ -38,7 +38,7 @@ def serve(settings: Config) -> int:
     threading.Thread(target=_serve, args=[server], name="server", daemon=True).start()
     log_event("serving", port=server.server_address[1], source=settings.source)
     agent.start()
-    os.read(signals, 1)
+    os.read(signal_fd, 1)  # returns after SIGTERM or SIGINT
     agent.stop()
     server.server_close()
     log_event("ended")
@@ -54,7 +54,7 @@ def _redirect_signals() -> int:
     os.set_blocking(writer, False)
     signal.set_wakeup_fd(writer)
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: None)
+        signal.signal(number, lambda *_: None)  # Python writes to the pipe only for signals with a handler
     return reader
 
 
