@@ -138,13 +138,14 @@ def test_path_breaks_and_heals_without_moving_the_matrix(chromium: Browser) -> N
 def test_refreshes_shift_nothing(chromium: Browser) -> None:
     clock = Clock()
     world = create_world(6, down=[("eks", "aks")], clock=clock)
+    down = "return document.querySelector('td.down')?.textContent"  # the cell can be missing for a moment
     with serving(world) as server:
         show(chromium, server.create_address())
         chromium.run(SHIFTS)
         for _ in range(10):
-            before = chromium.run("return document.querySelector('td.down').textContent")
+            before = chromium.run(down)
             refresh(world, clock, [("eks", "aks")], 60)
-            until(lambda: chromium.run("return document.querySelector('td.down').textContent") != before)  # noqa: B023
+            until(lambda: chromium.run(down) not in (before, None))  # noqa: B023
         assert chromium.run("return window.shifts") == []
 
 
