@@ -8,7 +8,8 @@ from pathlib import Path
 SCRIPT = Path(__file__).parents[1] / "scripts" / "test-totals"
 UNIT = """<testsuites><testsuite>
 <testcase classname="tests.a" name="passes"/>
-<testcase classname="tests.a" name="skipped"><skipped/></testcase>
+<testcase classname="tests.a" name="skipped"><skipped message="Docker isn't running"/></testcase>
+<testcase classname="tests.a" name="also_skipped"><skipped message="Docker isn't running"/></testcase>
 <testcase classname="tests.a" name="fails"><failure>def test_fails():
 &gt;       assert 1 == 2
 E       assert 1 == 2
@@ -18,7 +19,7 @@ tests/a.py:2: AssertionError</failure></testcase>
 INTEGRATION = '<testsuites><testsuite><testcase classname="b" name="passes"/></testsuite></testsuites>'
 
 
-def test_totals_add_stages_and_list_failures(tmp_path: Path) -> None:
+def test_totals_add_stages_and_list_failures_and_skips(tmp_path: Path) -> None:
     # A stage without a failed test counts as one failure, for example lint or a crashed pytest.
     (tmp_path / "unit tests.xml").write_text(UNIT)
     (tmp_path / "integration tests.xml").write_text(INTEGRATION)
@@ -31,9 +32,10 @@ def test_totals_add_stages_and_list_failures(tmp_path: Path) -> None:
         "E       assert 1 == 2",
         "tests/a.py:2: AssertionError",
         "",
+        "SKIPPED 2 in tests.a: Docker isn't running",
         "FAILED tests.a::fails",
         "FAILED lint",
-        "2 passed, 2 failed",
+        "2 passed, 2 failed, 2 skipped",
     ]
 
 

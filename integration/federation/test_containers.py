@@ -41,7 +41,7 @@ def find_obstacle() -> str:
         try:
             docker.from_env().close()
         except DockerException as error:
-            reason = f"no Docker daemon answers: {error}"
+            reason = f"can't reach a Docker daemon: {error}"
         gc.collect()
     return reason
 
@@ -103,7 +103,7 @@ def consul(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consul]:
     """Start a server in a container and return a client for it. Skip the tests if Docker is not available."""
     reason = find_obstacle()
     if reason:
-        pytest.skip(f"not run: {reason}")
+        pytest.skip(reason)
     from testcontainers.core.container import DockerContainer  # noqa: PLC0415 - needs a daemon when imported
 
     folder, token = tmp_path_factory.mktemp("consul"), str(uuid.uuid4())
