@@ -66,7 +66,6 @@ def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
     assert "namespace/consul" not in joined.lab.kubectl(member, "get", "namespaces", "-o", "name").split()
     assert joined.lab.kubectl(member, "get", "persistentvolumes", "-o", "name") == ""
     assert datacenters(joined) == list(joined.names)
-    joined.wait_until_healthy()
     joined.wait_for_checks()
     assert member not in joined.kubectl(joined.names[0], "exec", "consul-server-0", "--", *WAN_MEMBERS)
 
