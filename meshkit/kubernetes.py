@@ -6,6 +6,7 @@ import base64
 import binascii
 import re
 import shlex
+from datetime import datetime
 from typing import Any
 
 Manifest = dict[str, Any]
@@ -41,6 +42,13 @@ def is_ready_without(pod: Manifest, container: str) -> bool:
     states = pod.get("status", {}).get("containerStatuses", ())
     others = [state["ready"] for state in states if state["name"] != container]
     return is_ready(pod) or (len(others) < len(states) and bool(others) and all(others))
+
+
+def get_start_time(pod: Manifest) -> datetime | None:
+    """Return when the pod's newest running container started, or None if no container is running."""
+    containers = pod.get("status", {}).get("containerStatuses", ())
+    times = (container["state"].get("running", {}).get("startedAt") for container in containers)
+    return max((datetime.fromisoformat(time) for time in times if time), default=None)
 
 
 def load_balancer_address(service: Manifest) -> str:

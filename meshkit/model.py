@@ -115,11 +115,15 @@ class Federation:
 
 @dataclass(frozen=True)
 class ServerState:
-    """A Consul server with its node name, its pod's address and whether the pod is ready."""
+    """A Consul server with its node name, its pod's address and whether the pod is ready.
+
+    ``started_at`` is the cluster's time when the server started, or None if the server isn't running.
+    """
 
     name: str
     address: str
     healthy: bool
+    started_at: datetime | None = None
 
 
 @dataclass(frozen=True)

@@ -17,7 +17,7 @@ from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
-from meshkit.kubernetes import is_ready, secret_text
+from meshkit.kubernetes import get_start_time, is_ready, secret_text
 from meshkit.model import (
     CertificateState,
     ConsulState,
@@ -113,7 +113,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
 
 def _create_servers(pods: Sequence[Manifest]) -> tuple[ServerState, ...]:
     return tuple(
-        ServerState(pod["metadata"]["name"], str(pod.get("status", {}).get("podIP", "")), is_ready(pod))
+        ServerState(pod["metadata"]["name"], pod.get("status", {}).get("podIP", ""), is_ready(pod), get_start_time(pod))
         for pod in sorted(pods, key=lambda pod: str(pod["metadata"]["name"]))
     )
 

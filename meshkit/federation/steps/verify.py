@@ -22,13 +22,13 @@ from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.mesh_request import Pair
 from meshkit.federation.observe import observe
-from meshkit.model import Datacenter
+from meshkit.model import Datacenter, FederationState
 
 TASK = "verify"
 SETTLED_S = 180.0
-"""Seconds to wait until all datacenters have accepted the new addresses of replaced servers.
+"""Seconds after a server's start in which other datacenters can still accept the server's new address.
 
-After this time, continue anyway, because some datacenters never accept the new addresses.
+After this time, meshkit stops waiting, because some datacenters never accept the new address.
 """
 
 
@@ -49,11 +49,13 @@ def verify_pairs(context: Context, pairs: Sequence[Pair], datacenters: Sequence[
     """
     hint = "run all health checks: meshkit check"
     pods = dict.fromkeys((dc.name for dc in datacenters or context.federation.datacenters), MESH_SELECTOR)
-    settled = context.clock.monotonic() + min(SETTLED_S, context.timeout_s / 2)
+    settled_s, begin = min(SETTLED_S, context.timeout_s / 2), context.clock.monotonic()
 
     def pending() -> str:
-        checks = CONVERGENCE if context.clock.monotonic() > settled else (*CONVERGENCE, wan.ADDRESSES)
-        return find_failed_check(context, datacenters, checks)
+        state = _observe(context, datacenters)
+        # The time since ``begin`` ends the wait if a node's clock is ahead, or if a server keeps restarting.
+        is_settled = max(_get_shortest_uptime_s(state), context.clock.monotonic() - begin) > settled_s
+        return _describe_failure(state, CONVERGENCE if is_settled else (*CONVERGENCE, wan.ADDRESSES))
 
     context.wait(TASK, context.federation.name, pending, hint=hint, pods=pods)
     try_requests(context, context.consul(context.federation.primary.name), pairs)
@@ -83,12 +85,27 @@ def try_requests(context: Context, consul: Consul, pairs: Sequence[Pair]) -> Non
     _expect(context, theirs, lambda pair: _allowed(entries, pair))
 
 
-def find_failed_check(
-    context: Context, datacenters: Sequence[Datacenter] = (), checks: Sequence[check.Check] = CONVERGENCE
-) -> str:
+def find_failed_check(context: Context, datacenters: Sequence[Datacenter] = ()) -> str:
     """Return why the given datacenters (default: all) are unhealthy now, or an empty string."""
+    return _describe_failure(_observe(context, datacenters), CONVERGENCE)
+
+
+def _observe(context: Context, datacenters: Sequence[Datacenter]) -> FederationState:
     chosen = replace(context.federation, datacenters=tuple(datacenters or context.federation.datacenters))
-    for result in check.run(observe(replace(context, federation=chosen)), checks):
+    return observe(replace(context, federation=chosen))
+
+
+def _get_shortest_uptime_s(state: FederationState) -> float:
+    uptimes = (
+        (state.seen_at - server.started_at).total_seconds() + dc.skew_s if server.started_at else 0.0
+        for dc in state.datacenters
+        for server in dc.servers
+    )
+    return min(uptimes, default=0.0)
+
+
+def _describe_failure(state: FederationState, checks: Sequence[check.Check]) -> str:
+    for result in check.run(state, checks):
         if result.verdict != "pass":
             return f"check {result.check} does not pass yet: {result.detail}"
     return ""

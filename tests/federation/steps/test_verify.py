@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -10,6 +11,8 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation
+from fakes.kube import FakeCluster
+from fakes.workloads import Rollout
 from meshkit.checks import wan
 from meshkit.checks.check import Violation
 from meshkit.errors import DeadlineError, MeshkitError
@@ -46,11 +49,37 @@ def test_plan_always_includes_requests(mesh: FakeFederation) -> None:
     assert change.what == "requests between all datacenters, with and without an intention that allows them"
 
 
-def test_outdated_server_address_only_delays_requests(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
+def set_uptime(cluster: FakeCluster, uptime_s: float) -> None:
+    """Set how long the cluster's Consul server has been running."""
+    state = {"running": {"startedAt": (cluster.time - timedelta(seconds=uptime_s)).isoformat()}}
+    changes = {"containerStatuses": [{"name": "consul", "ready": True, "state": state}]}
+    cluster.rollouts["StatefulSet", "consul", "consul-server"] = Rollout(changes=changes)
+
+
+@pytest.mark.parametrize(
+    ("uptime_s", "skew_s", "expected_s"),
+    [
+        pytest.param(0, 0, 180, id="new server"),
+        pytest.param(100, 0, 80, id="recent server"),
+        pytest.param(3600, 0, 0, id="old server"),
+        pytest.param(100, -50, 80, id="cluster's clock is behind"),
+        pytest.param(-3600, 0, 180, id="node's clock is ahead"),
+    ],
+)
+def test_outdated_address_delays_requests_only_after_start_of_server(
+    mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, uptime_s: float, skew_s: float, expected_s: float
+) -> None:
     """Serf may never accept the new address of a server that was replaced quickly, but requests don't use it."""
     outdated = replace(wan.ADDRESSES, find_violations=lambda _: [Violation("aks", "aks has the old address of eks")])
     monkeypatch.setattr(wan, "ADDRESSES", outdated)
-    verify.act(mesh.context())
+    mesh.clusters["eks"].skew_s = skew_s
+    set_uptime(mesh.clusters["aks"], 3600)
+    set_uptime(mesh.clusters["eks"], uptime_s)
+    begin = mesh.clock.monotonic()
+
+    verify.act(mesh.context(timeout_s=600))
+
+    assert mesh.clock.monotonic() - begin == pytest.approx(expected_s, abs=10)
     assert read_entries(mesh) == DENY_ALL
 
 
