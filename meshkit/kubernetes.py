@@ -44,7 +44,7 @@ def is_ready_without(pod: Manifest, container: str) -> bool:
     return is_ready(pod) or (len(others) < len(states) and bool(others) and all(others))
 
 
-def get_start_time(pod: Manifest) -> datetime | None:
+def get_latest_start(pod: Manifest) -> datetime | None:
     """Return when the pod's newest running container started, or None if no container is running."""
     containers = pod.get("status", {}).get("containerStatuses", ())
     times = (container["state"].get("running", {}).get("startedAt") for container in containers)

@@ -117,7 +117,7 @@ class Federation:
 class ServerState:
     """A Consul server with its node name, its pod's address and whether the pod is ready.
 
-    ``started_at`` is the cluster's time when the server started, or None if the server isn't running.
+    ``started_at`` is when the server started, by its node's clock. It is None if the server isn't running.
     """
 
     name: str

@@ -17,7 +17,7 @@ from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
-from meshkit.kubernetes import get_start_time, is_ready, secret_text
+from meshkit.kubernetes import get_latest_start, is_ready, secret_text
 from meshkit.model import (
     CertificateState,
     ConsulState,
@@ -112,9 +112,10 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
 
 
 def _create_servers(pods: Sequence[Manifest]) -> tuple[ServerState, ...]:
+    by_name = {pod["metadata"]["name"]: pod for pod in pods}
     return tuple(
-        ServerState(pod["metadata"]["name"], pod.get("status", {}).get("podIP", ""), is_ready(pod), get_start_time(pod))
-        for pod in sorted(pods, key=lambda pod: str(pod["metadata"]["name"]))
+        ServerState(name, pod.get("status", {}).get("podIP", ""), is_ready(pod), get_latest_start(pod))
+        for name, pod in sorted(by_name.items())
     )
 
 

@@ -25,7 +25,7 @@ from meshkit.federation.install.charts import ReleaseSpec
 from meshkit.federation.install.manifests import MANAGED
 from meshkit.federation.rotation.tokens import SERVER_DESCRIPTION
 from meshkit.federation.steps.preflight import MAX_SKEW_S
-from meshkit.kubernetes import get_start_time, has_condition, kubectl
+from meshkit.kubernetes import get_latest_start, has_condition, kubectl
 from meshkit.model import Datacenter
 
 TASK = "restore"
@@ -166,5 +166,5 @@ def report_pods_without_token(context: Context, datacenter: Datacenter, backup: 
 
 
 def _has_started(pod: Manifest, since: datetime) -> bool:
-    started_at = get_start_time(pod)
+    started_at = get_latest_start(pod)
     return started_at is not None and started_at > since

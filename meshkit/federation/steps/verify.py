@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from datetime import timedelta
 from functools import partial
 
 from meshkit.backends.base import Consul, Manifest
@@ -22,13 +23,13 @@ from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.mesh_request import Pair
 from meshkit.federation.observe import observe
-from meshkit.model import Datacenter, FederationState
+from meshkit.model import Datacenter, DatacenterState, FederationState
 
 TASK = "verify"
-SETTLED_S = 180.0
-"""Seconds after a server's start in which other datacenters can still accept the server's new address.
+ADDRESS_WAIT_S = 180.0
+"""Maximum seconds after a server's start that meshkit waits for other datacenters to accept the server's address.
 
-After this time, meshkit stops waiting, because some datacenters never accept the new address.
+The wait has a limit because some datacenters never accept the new address of a replaced server.
 """
 
 
@@ -49,13 +50,15 @@ def verify_pairs(context: Context, pairs: Sequence[Pair], datacenters: Sequence[
     """
     hint = "run all health checks: meshkit check"
     pods = dict.fromkeys((dc.name for dc in datacenters or context.federation.datacenters), MESH_SELECTOR)
-    settled_s, begin = min(SETTLED_S, context.timeout_s / 2), context.clock.monotonic()
+    # A server can look new for much longer, for example if its node's clock is ahead.
+    address_deadline = context.clock.monotonic() + min(ADDRESS_WAIT_S, context.timeout_s / 2)
 
     def pending() -> str:
         state = _observe(context, datacenters)
-        # The time since ``begin`` ends the wait if a node's clock is ahead, or if a server keeps restarting.
-        is_settled = max(_get_shortest_uptime_s(state), context.clock.monotonic() - begin) > settled_s
-        return _describe_failure(state, CONVERGENCE if is_settled else (*CONVERGENCE, wan.ADDRESSES))
+        failure = _describe_failure(state, CONVERGENCE)
+        if failure or context.clock.monotonic() > address_deadline:
+            return failure
+        return _describe_failure(_omit_old_servers(state), [wan.ADDRESSES])
 
     context.wait(TASK, context.federation.name, pending, hint=hint, pods=pods)
     try_requests(context, context.consul(context.federation.primary.name), pairs)
@@ -95,13 +98,15 @@ def _observe(context: Context, datacenters: Sequence[Datacenter]) -> FederationS
     return observe(replace(context, federation=chosen))
 
 
-def _get_shortest_uptime_s(state: FederationState) -> float:
-    uptimes = (
-        (state.seen_at - server.started_at).total_seconds() + dc.skew_s if server.started_at else 0.0
-        for dc in state.datacenters
-        for server in dc.servers
-    )
-    return min(uptimes, default=0.0)
+def _omit_old_servers(state: FederationState) -> FederationState:
+    """Return the state without the servers of datacenters in which no server started within ADDRESS_WAIT_S."""
+
+    def has_new_server(dc: DatacenterState) -> bool:
+        since = state.seen_at + timedelta(seconds=dc.skew_s - ADDRESS_WAIT_S)
+        return any(server.started_at is None or server.started_at > since for server in dc.servers)
+
+    datacenters = tuple(dc if has_new_server(dc) else replace(dc, servers=()) for dc in state.datacenters)
+    return replace(state, datacenters=datacenters)
 
 
 def _describe_failure(state: FederationState, checks: Sequence[check.Check]) -> str:

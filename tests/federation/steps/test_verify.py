@@ -19,6 +19,7 @@ from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.steps import verify
+from meshkit.model import FederationState
 
 KIND = "service-intentions"
 AKS, EKS = "mesh-probe-aks", "mesh-probe-eks"
@@ -56,31 +57,41 @@ def set_uptime(cluster: FakeCluster, uptime_s: float) -> None:
     cluster.rollouts["StatefulSet", "consul", "consul-server"] = Rollout(changes=changes)
 
 
+@pytest.fixture
+def outdated(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
+    """Return a federation in which aks has a new server, and never accepts the address of the server in eks."""
+
+    def find_violations(state: FederationState) -> list[Violation]:
+        return [Violation("aks", f"aks has the old address of {each.name}") for each in state.datacenters[1].servers]
+
+    monkeypatch.setattr(wan, "ADDRESSES", replace(wan.ADDRESSES, find_violations=find_violations))
+    set_uptime(mesh.clusters["aks"], 0)
+    return mesh
+
+
 @pytest.mark.parametrize(
-    ("uptime_s", "skew_s", "expected_s"),
+    ("uptime_s", "skew_s", "timeout_s", "expected_s"),
     [
-        pytest.param(0, 0, 180, id="new server"),
-        pytest.param(100, 0, 80, id="recent server"),
-        pytest.param(3600, 0, 0, id="old server"),
-        pytest.param(100, -50, 80, id="cluster's clock is behind"),
-        pytest.param(-3600, 0, 180, id="node's clock is ahead"),
+        pytest.param(0, 0, 600, 180, id="new server"),
+        pytest.param(100, 0, 600, 80, id="recent server"),
+        pytest.param(3600, 0, 600, 0, id="old server"),
+        pytest.param(100, 0, 60, 30, id="short timeout"),
+        pytest.param(100, -50, 600, 80, id="cluster's clock is behind"),
+        pytest.param(-3600, 0, 600, 180, id="node's clock is ahead"),
     ],
 )
 def test_outdated_address_delays_requests_only_after_start_of_server(
-    mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, uptime_s: float, skew_s: float, expected_s: float
+    outdated: FakeFederation, uptime_s: float, skew_s: float, timeout_s: float, expected_s: float
 ) -> None:
     """Serf may never accept the new address of a server that was replaced quickly, but requests don't use it."""
-    outdated = replace(wan.ADDRESSES, find_violations=lambda _: [Violation("aks", "aks has the old address of eks")])
-    monkeypatch.setattr(wan, "ADDRESSES", outdated)
-    mesh.clusters["eks"].skew_s = skew_s
-    set_uptime(mesh.clusters["aks"], 3600)
-    set_uptime(mesh.clusters["eks"], uptime_s)
-    begin = mesh.clock.monotonic()
+    outdated.clusters["eks"].skew_s = skew_s
+    set_uptime(outdated.clusters["eks"], uptime_s)
+    begin = outdated.clock.monotonic()
 
-    verify.act(mesh.context(timeout_s=600))
+    verify.act(outdated.context(timeout_s=timeout_s))
 
-    assert mesh.clock.monotonic() - begin == pytest.approx(expected_s, abs=10)
-    assert read_entries(mesh) == DENY_ALL
+    assert outdated.clock.monotonic() - begin == pytest.approx(expected_s, abs=10)
+    assert read_entries(outdated) == DENY_ALL
 
 
 def test_failing_request_is_an_error(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
