@@ -47,7 +47,7 @@ def is_ready_without(pod: Manifest, container: str) -> bool:
 def get_latest_start(pod: Manifest) -> datetime | None:
     """Return when the pod's newest running container started, or None if no container is running."""
     containers = pod.get("status", {}).get("containerStatuses", ())
-    times = (container["state"].get("running", {}).get("startedAt") for container in containers)
+    times = (container.get("state", {}).get("running", {}).get("startedAt") for container in containers)
     return max((datetime.fromisoformat(time) for time in times if time), default=None)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -79,3 +80,20 @@ def test_get_condition_is_empty_without_status() -> None:
     assert kubernetes.get_condition({"status": {"conditions": [{"type": "Other"}, condition]}}, "Synced") == condition
     assert kubernetes.get_condition({"status": {}}, "Synced") == {}
     assert kubernetes.get_condition({}, "Synced") == {}
+
+
+@pytest.mark.parametrize(
+    ("containers", "expected"),
+    [
+        pytest.param([], None, id="no containers"),
+        pytest.param([{"name": "consul"}], None, id="no state"),
+        pytest.param([{"state": {"waiting": {}}}], None, id="waiting"),
+        pytest.param(
+            [{"state": {"running": {"startedAt": f"2026-01-0{day}T00:00:00Z"}}} for day in (2, 1)],
+            datetime(2026, 1, 2, tzinfo=UTC),
+            id="two running",
+        ),
+    ],
+)
+def test_get_latest_start_uses_running_containers(containers: list[dict[str, Any]], expected: datetime | None) -> None:
+    assert kubernetes.get_latest_start({"status": {"containerStatuses": containers}}) == expected
