@@ -50,7 +50,7 @@ def verify_pairs(context: Context, pairs: Sequence[Pair], datacenters: Sequence[
     """
     hint = "run all health checks: meshkit check"
     pods = dict.fromkeys((dc.name for dc in datacenters or context.federation.datacenters), MESH_SELECTOR)
-    # A server can look new for much longer, for example if its node's clock is ahead.
+    # Limit the total wait too, because a server's start time is wrong if its node's clock is ahead.
     address_deadline = context.clock.monotonic() + min(ADDRESS_WAIT_S, context.timeout_s / 2)
 
     def pending() -> str:
@@ -99,7 +99,7 @@ def _observe(context: Context, datacenters: Sequence[Datacenter]) -> FederationS
 
 
 def _omit_old_servers(state: FederationState) -> FederationState:
-    """Return the state without the servers of datacenters in which no server started within ADDRESS_WAIT_S."""
+    """Return the state without a datacenter's servers if all of them have run for ADDRESS_WAIT_S or longer."""
 
     def has_new_server(dc: DatacenterState) -> bool:
         since = state.seen_at + timedelta(seconds=dc.skew_s - ADDRESS_WAIT_S)

@@ -227,7 +227,7 @@ CAUSES = (
         "destination sidecar",
         "a sidecar's certificate was not renewed in time",
         "requests still work, but will fail when the certificate expires",
-        "less than a tenth of the lifetime of the certificate in the Envoy's /certs is left",
+        "the Envoy's /certs shows a certificate with less than a tenth of its lifetime left",
         "check in the log whether the sidecar is connected to Consul: {pod_logs}",
         _detect_not_renewed,
         severity="warning",
