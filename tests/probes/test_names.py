@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from meshkit.lab.waiting import wait_until
 from meshkit.probes import names
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.tcp import TcpTarget
@@ -100,6 +101,7 @@ def test_close_closes_descriptors(hanging: list[str]) -> None:
     for _ in range(20):
         observe(TcpTarget("name.hangs", 80), timeout_s=0.01)
     assert len(list(Path("/proc/self/fd").iterdir())) == before
+    wait_until(lambda: len(hanging) >= 20, 60, "all lookups")  # a thread can start its lookup after the probe's timeout
     assert len(hanging) == 20
 
 
