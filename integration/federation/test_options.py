@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from federation.mesh import NAMESPACE, Mesh, writes
+from federation.mesh import NAMESPACE, SETTLED_S, Mesh, writes
 
 from meshkit.federation.install import charts
 from meshkit.lab import toolchain
@@ -113,3 +113,13 @@ def test_helm_test_passes(configured: Mesh, release: str) -> None:
         )
         assert done.returncode == 0, done.stdout + done.stderr
         assert done.stdout.split("Phase:")[1].split()[0] == "Succeeded"
+
+
+def test_gateways_can_be_replaced(configured: Mesh) -> None:
+    """During a rollout, four Envoys need an xDS stream. By default, Consul would allow one on each of three servers."""
+    primary, gateways = configured.names[1], "deployment/consul-mesh-gateway"
+
+    configured.kubectl(primary, "rollout", "restart", gateways)
+
+    configured.kubectl(primary, "rollout", "status", gateways, f"--timeout={SETTLED_S:g}s")
+    configured.wait_until_healthy()

@@ -8,9 +8,15 @@ import stat
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from charts.rendering import CHARTS
 
-FAKE_CONSUL = '#!/bin/sh\nprintf "%s\\n" "$@" > "$ARGUMENTS"\nenv >> "$ARGUMENTS"\n'
+FAKE_CONSUL = """#!/bin/sh
+[ "$1" != version ] || exec printf 'Consul v%s\\nRevision 1.20.0\\n' "$VERSION"
+printf '%s\\n' "$@" > "$ARGUMENTS"
+env >> "$ARGUMENTS"
+"""
 
 
 def test_server_reads_secrets_from_private_file(tmp_path: Path) -> None:
@@ -35,6 +41,17 @@ def test_server_has_no_secrets_in_arguments_and_environment(tmp_path: Path) -> N
     assert [secret for secret in ("a2V5", "agent-token", "dns-token") if secret in arguments] == []
 
 
+@pytest.mark.parametrize("version", ["1.21.1", "1.21.10", "1.22.0-rc1", "1.22.7+ent", "2.0.0"])
+def test_server_does_not_limit_xds_streams(tmp_path: Path, version: str) -> None:
+    assert _read_xds_config(tmp_path, version) == {"performance": {"enable_xds_load_balancing": False}}
+
+
+@pytest.mark.parametrize("version", ["1.17.3", "1.20.6", "1.21.0"])
+def test_old_server_keeps_limit_of_xds_streams(tmp_path: Path, version: str) -> None:
+    # These versions don't know the key, and wouldn't start with it.
+    assert _read_xds_config(tmp_path, version) == {}
+
+
 def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
     # If a Service is missing when a pod starts, the kubelet doesn't replace its variable. The script then fails, so
     # that the kubelet starts it again with the value.
@@ -53,7 +70,15 @@ def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
     assert "the mesh gateway's Service did not exist when this pod started" in done.stdout
 
 
-def _start_server(folder: Path, secrets: dict[str, str]) -> tuple[Path, str]:
+def _read_xds_config(folder: Path, version: str) -> object:
+    """Start a server with this version of Consul, and return the content of its file xds.json."""
+    secrets, arguments = _start_server(folder, {"gossip": "a2V5"}, version)
+    written = secrets.with_name("xds.json")
+    assert f"-config-file={written}" in arguments
+    return json.loads(written.read_text())
+
+
+def _start_server(folder: Path, secrets: dict[str, str], version: str = "1.22.7") -> tuple[Path, str]:
     """Run the start script with a fake consul. Return the path of the file with secrets, and consul's arguments."""
     for name, value in secrets.items():
         mounted = folder / "secrets" / name
@@ -73,6 +98,6 @@ def _start_server(folder: Path, secrets: dict[str, str]) -> tuple[Path, str]:
         .replace("cat /secrets/", f"cat {folder}/secrets/")
     )
     arguments = folder / "arguments"
-    environment = {"PATH": f"{consul.parent}:{os.environ['PATH']}", "ARGUMENTS": str(arguments)}
+    environment = {"PATH": f"{consul.parent}:{os.environ['PATH']}", "ARGUMENTS": str(arguments), "VERSION": version}
     subprocess.run(["sh", str(script), "-node=consul-server-0"], env=environment, check=True)
     return folder / "config" / "secrets.json", arguments.read_text()
