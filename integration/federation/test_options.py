@@ -115,8 +115,8 @@ def test_helm_test_passes(configured: Mesh, release: str) -> None:
         assert done.stdout.split("Phase:")[1].split()[0] == "Succeeded"
 
 
-def test_gateways_can_be_replaced(configured: Mesh) -> None:
-    """During a rollout, four Envoys need an xDS stream. By default, Consul would allow one on each of three servers."""
+def test_gateway_rollout_finishes(configured: Mesh) -> None:
+    # The mesh probe, two old gateway pods and a new one need four xDS streams. Consul's default limit allows three.
     primary, gateways = configured.names[1], "deployment/consul-mesh-gateway"
 
     configured.kubectl(primary, "rollout", "restart", gateways)

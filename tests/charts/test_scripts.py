@@ -8,12 +8,10 @@ import stat
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from charts.rendering import CHARTS
 
 FAKE_CONSUL = """#!/bin/sh
-[ "$1" != version ] || exec printf 'Consul v%s\\nRevision 1.20.0\\n' "$VERSION"
+[ "$1" != validate ] || exit "$VALIDATE_CODE"
 printf '%s\\n' "$@" > "$ARGUMENTS"
 env >> "$ARGUMENTS"
 """
@@ -41,15 +39,13 @@ def test_server_has_no_secrets_in_arguments_and_environment(tmp_path: Path) -> N
     assert [secret for secret in ("a2V5", "agent-token", "dns-token") if secret in arguments] == []
 
 
-@pytest.mark.parametrize("version", ["1.21.1", "1.21.10", "1.22.0-rc1", "1.22.7+ent", "2.0.0"])
-def test_server_does_not_limit_xds_streams(tmp_path: Path, version: str) -> None:
-    assert _read_xds_config(tmp_path, version) == {"performance": {"enable_xds_load_balancing": False}}
+def test_server_does_not_limit_xds_streams(tmp_path: Path) -> None:
+    assert _generate_xds_config(tmp_path, has_key=True) == {"performance": {"enable_xds_load_balancing": False}}
 
 
-@pytest.mark.parametrize("version", ["1.17.3", "1.20.6", "1.21.0"])
-def test_old_server_keeps_limit_of_xds_streams(tmp_path: Path, version: str) -> None:
-    # These versions don't know the key, and wouldn't start with it.
-    assert _read_xds_config(tmp_path, version) == {}
+def test_server_limits_xds_streams_in_old_consul_versions(tmp_path: Path) -> None:
+    # These versions fail to start if their configuration contains enable_xds_load_balancing.
+    assert _generate_xds_config(tmp_path, has_key=False) == {}
 
 
 def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
@@ -70,15 +66,15 @@ def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
     assert "the mesh gateway's Service did not exist when this pod started" in done.stdout
 
 
-def _read_xds_config(folder: Path, version: str) -> object:
-    """Start a server with this version of Consul, and return the content of its file xds.json."""
-    secrets, arguments = _start_server(folder, {"gossip": "a2V5"}, version)
+def _generate_xds_config(folder: Path, *, has_key: bool) -> object:
+    """Run the start script with a fake consul that accepts or rejects the key for xDS. Return the parsed xds.json."""
+    secrets, arguments = _start_server(folder, {"gossip": "a2V5"}, validate_code=0 if has_key else 1)
     written = secrets.with_name("xds.json")
     assert f"-config-file={written}" in arguments
     return json.loads(written.read_text())
 
 
-def _start_server(folder: Path, secrets: dict[str, str], version: str = "1.22.7") -> tuple[Path, str]:
+def _start_server(folder: Path, secrets: dict[str, str], validate_code: int = 0) -> tuple[Path, str]:
     """Run the start script with a fake consul. Return the path of the file with secrets, and consul's arguments."""
     for name, value in secrets.items():
         mounted = folder / "secrets" / name
@@ -98,6 +94,7 @@ def _start_server(folder: Path, secrets: dict[str, str], version: str = "1.22.7"
         .replace("cat /secrets/", f"cat {folder}/secrets/")
     )
     arguments = folder / "arguments"
-    environment = {"PATH": f"{consul.parent}:{os.environ['PATH']}", "ARGUMENTS": str(arguments), "VERSION": version}
+    environment = {"PATH": f"{consul.parent}:{os.environ['PATH']}", "ARGUMENTS": str(arguments)}
+    environment["VALIDATE_CODE"] = str(validate_code)
     subprocess.run(["sh", str(script), "-node=consul-server-0"], env=environment, check=True)
     return folder / "config" / "secrets.json", arguments.read_text()

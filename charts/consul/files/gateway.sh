@@ -34,8 +34,8 @@ CONSUL_HTTP_ADDR="https://$SERVER_HOST:8501" consul connect envoy -gateway=mesh 
   -envoy-ready-bind-address="$POD_IP" -envoy-ready-bind-port=20200 -ignore-envoy-compatibility \
   -bootstrap > "$work/bootstrap.json"
 
-# A server with too many xDS streams tells Envoy to use another one. Envoy then needs a new connection, because the old one
-# always leads to the same server.
+# Before Consul 1.21, a server with too many xDS streams tells Envoy to use another one. Envoy then needs a new connection,
+# because the old one always leads to the same server.
 sed -i 's/"explicit_http_config": {/"common_http_protocol_options": {"max_requests_per_connection": 1}, &/' \
   "$work/bootstrap.json"
 

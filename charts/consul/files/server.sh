@@ -19,16 +19,15 @@ token() { # print the member NAME of acl.tokens if its Secret is mounted
   } > "$secrets"
 )
 
-# Each server limits its xDS streams to its share of the proxies in the catalog. All gateway pods share one catalog entry,
-# so the limit is too low, and the servers would reject some Envoys. Consul 1.21.1 and later can turn the limit off.
+# Consul limits the xDS streams per server, based on the number of Envoys in the catalog. All gateway pods share one catalog
+# entry, so the limit is too low, and the servers would reject some Envoys. Turn the limit off if this Consul has the key.
 xds=/consul/secret-config/xds.json
-version=$(consul version | sed -n '1s/^Consul v//p')
-case $version in
-  1.1?.* | 1.20.* | 1.21.0*)
-    echo "warning: Consul $version may reject mesh gateways if there is more than one; upgrade to 1.21.1 or later"
-    echo '{}' > "$xds"
-    ;;
-  *) echo '{"performance": {"enable_xds_load_balancing": false}}' > "$xds" ;;
-esac
+required=/consul/secret-config/required.json # only for "consul validate", which needs these keys
+echo '{"performance": {"enable_xds_load_balancing": false}}' > "$xds"
+echo '{"data_dir": "/tmp", "bind_addr": "127.0.0.1"}' > "$required"
+if ! consul validate -quiet "$required" "$xds"; then
+  echo "warning: this Consul version limits xDS streams and may reject gateway pods; use Consul 1.21 or later, or one gateway pod"
+  echo '{}' > "$xds"
+fi
 
 exec consul agent "-config-file=$secrets" "-config-file=$xds" "$@"
