@@ -128,6 +128,11 @@ class Mesh:
         pod, container = place
         return self.kubectl(context, "exec", pod, "-c", container, "--", *command, check=check)
 
+    def read_logs(self, context: str) -> str:
+        """Return the last log lines of Consul's pods and the mesh probe. Return an empty string if kubectl fails."""
+        options = ("--all-containers", "--prefix", "--tail=8", "--ignore-errors", "--request-timeout=5s")
+        return self.kubectl(context, "logs", "--selector=app", *options, check=False)
+
     def request(self, source: str, target: str) -> str:
         """Send a request from the source's mesh probe to the target's mesh probe.
 

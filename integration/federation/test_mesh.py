@@ -69,6 +69,12 @@ def test_status_json_has_expected_values(federated: Mesh) -> None:
     ]
 
 
+def test_logs_for_failure_reports_contain_all_components(federated: Mesh) -> None:
+    logs = federated.read_logs(federated.names[0])
+
+    assert [pod for pod in ("consul-server", "consul-mesh-gateway", "mesh-probe") if f"[pod/{pod}-" not in logs] == []
+
+
 def test_status_works_without_state_directory(other_machine: Mesh) -> None:
     """The contexts identify the federation. No state directory is created."""
     contexts = [argument for name in other_machine.names for argument in ("--context", name)]
