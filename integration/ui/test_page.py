@@ -67,6 +67,13 @@ Broken paths also have a sign, a border and stripes.
 """
 
 
+@pytest.fixture(autouse=True)
+def disable_cache(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the server create an overview for each request. With a fake clock, a cached one would never expire."""
+    monkeypatch.setattr("meshkit.ui.pages.MIN_AGE_S", 0)
+    monkeypatch.setattr("meshkit.ui.pages.SHARE", 0)
+
+
 @contextmanager
 def serving(world: World, actions: FakeActions | None = None) -> Iterator[PageServer]:
     """Run a server for the page of a simulated federation."""
@@ -92,12 +99,14 @@ def open_view(chromium: Browser, path: str) -> None:
 
 
 def refresh(world: World, clock: Clock, down: list[tuple[str, str]], seconds: float = 5) -> None:
-    """Advance the clock, and replace all results."""
-    clock.now += seconds
+    """Replace all results. Advance the clock last, so that the page never shows the old results as outdated."""
+    now = clock.now + seconds
     for name, cluster in world.clusters.items():
-        results = create_results(name, list(world.clusters), clock.now, down, ())
-        state = replace(cluster.state, at=clock.now)
-        world.update(name, state=state, results=replace(cluster.results, value=results, at=clock.now))
+        results = create_results(name, list(world.clusters), now, down, ())
+        state = replace(cluster.state, at=now)
+        world.update(name, state=state, results=replace(cluster.results, value=results, at=now))
+    clock.now = now
+    world.touch()
 
 
 def test_from_broken_cell_to_copied_fix_by_keyboard(chromium: Browser) -> None:
