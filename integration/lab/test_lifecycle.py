@@ -17,6 +17,7 @@ from clusters import FIRST, Lab, pod
 
 from meshkit.lab import cgroups, cluster_registry, command, configs, isolation, mounts, network, node
 from meshkit.lab.topology import Node, lab_folder
+from meshkit.lab.wan import forwarder
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -148,6 +149,18 @@ def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
         command.run("umount", place)
     assert refused.returncode == 1
     assert f"umount {place}" in refused.stderr
+
+
+def test_partly_deleted_cluster_does_not_block_others(running: Lab) -> None:
+    """A killed ``lab down`` can leave a network namespace without an address. That cluster can't join the WAN."""
+    n = cluster_registry.find(NAME)
+    command.run("ip", "link", "delete", network.host_interface(n))
+    command.run("ip", "-n", n.namespace, "link", "delete", forwarder.DEVICE)
+
+    running.meshkit("lab", "up", FIRST)
+
+    running.meshkit("lab", "up", NAME)
+    assert command.run("ip", "-n", n.namespace, "route", "show", "dev", forwarder.DEVICE)
 
 
 def test_down_finishes_after_kill_at_any_time(running: Lab) -> None:

@@ -156,7 +156,7 @@ def _connect(nodes: Sequence[Node], change: wan.LinkChange) -> None:
     """Create the nodes' networks, and connect the nodes to the emulated WAN."""
     for n in nodes:
         network.up(n)
-    wan.start(_joinable(cluster_registry.list_clusters()), change.applied(wan.Link()))
+    wan.start(_joinable(cluster_registry.list_clusters()), change.applied(wan.Link()), required=nodes)
     if change != UNCHANGED:
         for a, b in combinations(nodes, 2):
             wan.set_link(a, b, change)
@@ -174,7 +174,7 @@ def _disconnect(nodes: Sequence[Node]) -> None:
 
 
 def _joinable(nodes: Sequence[Node]) -> list[Node]:
-    """Return the nodes that can join the emulated WAN, because their network exists."""
+    """Return the nodes whose network namespace exists."""
     return [n for n in nodes if network.exists(n)]
 
 

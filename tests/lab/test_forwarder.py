@@ -11,8 +11,9 @@ import pytest
 from scapy.layers.inet import ICMP, IP, UDP
 from scapy.packet import Raw
 
+from meshkit.errors import MeshkitError
 from meshkit.lab.topology import Node
-from meshkit.lab.wan import Link, LinkChange, forwarder
+from meshkit.lab.wan import Link, LinkChange, control, forwarder
 
 AKS, EKS = Node("aks", 1), Node("eks", 2)
 
@@ -86,6 +87,30 @@ def test_cut_affects_one_direction(wan: forwarder.Forwarder) -> None:
     assert send(wan, datagram(EKS.address, AKS.address), "eks") == [AKS.index]
     change(wan, "aks", "eks", cut=False)
     assert wan._directions["aks", "eks"].link == Link(delay_s=0.035)
+
+
+def test_broken_node_causes_error_only_if_required(
+    wan: forwarder.Forwarder, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The other nodes stay connected, and the broken node keeps the properties of its links."""
+
+    def fail(_: Node) -> Wire:
+        raise MeshkitError("ip failed with exit code 2", detail="Invalid prefsrc address")
+
+    monkeypatch.setattr(control, "_send", wan.handle)
+    monkeypatch.setattr(control, "_folder", lambda: tmp_path)
+    gke = Node("gke", 3)
+    control.start([gke, AKS, EKS], Link(delay_s=0.035))
+    wan._tuns["gke"].close()
+    monkeypatch.setattr(forwarder, "Tun", fail)
+
+    control.start([gke, AKS, EKS], Link(), required=[AKS])
+    with pytest.raises(MeshkitError, match="can't connect gke") as raised:
+        control.start([gke, AKS, EKS], Link(), required=[gke])
+
+    assert raised.value.detail == "Invalid prefsrc address"
+    assert (send(wan, datagram()), send(wan, datagram(target=gke.address))) == ([EKS.index], [])
+    assert control.links()["aks", "gke"] == Link(delay_s=0.035)
 
 
 def test_large_packet_gets_icmp_error_except_in_black_hole(wan: forwarder.Forwarder) -> None:

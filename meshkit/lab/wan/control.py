@@ -24,17 +24,19 @@ START_TIMEOUT_S = 10
 RESPONSE_TIMEOUT_S = 10.0
 
 
-def start(nodes: Sequence[Node], default: Link) -> None:
-    """Start the emulated WAN if necessary, and connect exactly these nodes.
+def start(nodes: Sequence[Node], default: Link, required: Sequence[Node] = ()) -> None:
+    """Start the emulated WAN if necessary, connect these nodes, and disconnect all others.
 
-    New links get the properties in ``default``. Existing links keep their properties.
+    New links get the properties in ``default``. Existing links keep their properties. Skip nodes that can't be
+    connected, for example after a killed ``lab down``, but raise MeshkitError if such a node is in ``required``.
     """
     _folder().mkdir(parents=True, exist_ok=True)
     if not is_running():
         log = _folder() / "forwarder.log"
         spawn(PROCESS, log, [sys.executable, "-m", "meshkit.lab.wan.forwarder", _folder()])
         wait_until(is_running, START_TIMEOUT_S, "the emulated WAN to start", hint=f"read the log: less {log}")
-    _send({"nodes": [(node.name, node.index) for node in nodes], "default": asdict(default)})
+    listed = [(node.name, node.index) for node in nodes]
+    _send({"nodes": listed, "required": [node.name for node in required], "default": asdict(default)})
 
 
 def stop() -> None:
@@ -102,6 +104,6 @@ def _send(request: dict[str, Any]) -> list[Any]:
     finally:
         connection.close()
     if "error" in response:
-        raise MeshkitError(response["error"])
+        raise MeshkitError(response["error"], response.get("hint", ""), response.get("detail", ""))
     found: list[Any] = response["links"]
     return found

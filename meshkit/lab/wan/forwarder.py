@@ -55,7 +55,10 @@ class Forwarder:
         """Handle a request from ``control.py``. Return all links with their properties."""
         if "nodes" in request:
             default = Link(**request["default"])
-            self._connect([Node(name, index) for name, index in request["nodes"]], default)
+            errors = self._connect([Node(name, index) for name, index in request["nodes"]], default)
+            for name in request.get("required", ()):
+                if name in errors:
+                    raise errors[name]
         if "change" in request:
             self._change(tuple(request["pair"]), LinkChange(**request["change"]))
         return [[*pair, asdict(d.link)] for pair, d in self._directions.items()]
@@ -112,21 +115,32 @@ class Forwarder:
         if packet and not direction.link.cut:
             tun.write(packet)
 
-    def _connect(self, nodes: Sequence[Node], default: Link) -> None:
-        """Connect exactly these nodes. New links get the properties in ``default``. Existing links don't change."""
-        wanted = {node.name: node for node in nodes}
+    def _connect(self, nodes: Sequence[Node], default: Link) -> dict[str, MeshkitError]:
+        """Connect these nodes and disconnect all others. Return an error for each node that can't be connected.
+
+        New links get the properties in ``default``. Existing links don't change, even if their node has an error.
+        """
+        wanted, errors = {node.name: node for node in nodes}, {}
         for name, tun in list(self._tuns.items()):
             if wanted.get(name) != tun.node or not tun.is_alive():
                 tun.close()
                 del self._tuns[name]
         for name, node in wanted.items():
-            if name not in self._tuns:
-                self._tuns[name] = Tun(node)
-        self._by_address = {socket.inet_aton(node.address): name for name, node in wanted.items()}
+            try:
+                self._tuns[name] = self._tuns.get(name) or Tun(node)
+            except MeshkitError as error:
+                errors[name] = MeshkitError(
+                    f"can't connect {name} to the emulated WAN: {error}",
+                    hint=f"delete the cluster, then start it again: meshkit lab down {name}",
+                    detail=error.detail,
+                )
+                sys.stderr.write(f"{errors[name]}\n{error.detail}\n")
+        self._by_address = {socket.inet_aton(tun.node.address): name for name, tun in self._tuns.items()}
         saved = self._saved()
         pairs = [(a, b) for a in wanted for b in wanted if a != b]
         self._directions = {pair: self._directions.get(pair) or Direction(saved.get(pair, default)) for pair in pairs}
         self._save()
+        return errors
 
     def _change(self, pair: Pair, change: LinkChange) -> None:
         direction = self._directions.get(pair)
@@ -158,7 +172,9 @@ class Forwarder:
     def _respond(self, line: str) -> dict[str, object]:
         try:
             return {"links": self.handle(json.loads(line))}
-        except (MeshkitError, OSError, ValueError, TypeError) as error:
+        except MeshkitError as error:
+            return {"error": str(error), "hint": error.hint, "detail": error.detail}
+        except (OSError, ValueError, TypeError) as error:
             return {"error": str(error)}
 
 
