@@ -12,6 +12,7 @@ from typing import Any
 import preloaded
 
 from meshkit.lab import toolchain
+from meshkit.lab.waiting import wait_until
 
 WORKER = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
 FIRST, SECOND, THIRD = os.environ.get(
@@ -70,6 +71,20 @@ class Lab:
             if manifest["kind"] == "Pod":
                 name = manifest["metadata"]["name"]
                 self.kubectl(context, "-n", namespace, "wait", f"pod/{name}", "--for=condition=Ready", "--timeout=60s")
+
+    def restart_pods(self, context: str, namespace: str, *names: str) -> None:
+        """Delete pods of a StatefulSet, and wait until the old pods are gone.
+
+        ``kubectl delete`` can wait forever, because it can mistake the new pod for the old pod with the same name.
+        """
+
+        def read_uids() -> set[str]:
+            options = ("--ignore-not-found", "-o", "jsonpath={..metadata.uid}")
+            return set(self.kubectl(context, "-n", namespace, "get", "pod", *names, *options).split())
+
+        old = read_uids()
+        self.kubectl(context, "-n", namespace, "delete", "pod", *names, "--wait=false")
+        wait_until(lambda: old.isdisjoint(read_uids()), LONGEST_S, f"the deletion of {', '.join(names)}", poll_s=1)
 
     def _run(self, command: list[str], *, check: bool, text: str | None = None) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
