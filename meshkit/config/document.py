@@ -86,7 +86,7 @@ class _Reader:
         try:
             value = node.value if node.tag in _TEXTS else self._loader.construct_object(node)
             json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
-        except (yaml.YAMLError, ValueError, TypeError, KeyError):
+        except (yaml.YAMLError, ValueError, TypeError, LookupError):
             raise BrokenError("the value has an unknown type or can't be written as JSON", line) from None
         return value
 

@@ -194,6 +194,7 @@ WRONG = {
         GOOD + "    values: {a: !!int x}\n",
         "5: the value has an unknown type",
     ),
+    "a tag without a value": (GOOD + "    servers: !!int\n", "5: the value has an unknown type"),
     "a template that nobody filled in": (
         GOOD + "    values: {a: {{ .b }} }\n",
         "5: a key must be a printable string",
