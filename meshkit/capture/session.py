@@ -21,8 +21,8 @@ class Result:
     """The result of a capture. ``source`` is a datacenter or a file. Times are Unix times.
 
     ``lost`` counts packets that were dropped because the capture was too slow, and ``skipped`` those that could not be
-    analyzed, by reason. ``forgotten`` counts connections that are only in the totals, because there were too many.
-    ``names`` maps IP addresses to names.
+    analyzed, by reason. ``forgotten`` counts connections that are only in the totals, because there were too many
+    or their ports were reused. ``names`` maps IP addresses to names.
     """
 
     source: str

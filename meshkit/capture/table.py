@@ -88,7 +88,7 @@ class Table:
         if known is not None and (not opens or is_resent):
             return known, by_client
         if known is not None:
-            self._forget(key_of(known), counted=False)
+            self._forget(key_of(known))
         by_client = opens or self._by_client(found)
         if opens and len(self._ports) < MAX_PORTS:
             self._ports.add(found.destination_port)
@@ -105,11 +105,11 @@ class Table:
         here, there = found.source_port in self._ports, found.destination_port in self._ports
         return there if here != there else found.destination_port <= found.source_port
 
-    def _forget(self, key: Key, *, counted: bool = True) -> None:
+    def _forget(self, key: Key) -> None:
         connection = self._connections.pop(key)
         self._ended.pop(key, None)
-        self.forgotten += counted
         if self.matches(connection):
+            self.forgotten += 1
             self._count(self._sums, connection)
 
     def _count(self, sums: dict[Destination, Totals], connection: Connection) -> None:

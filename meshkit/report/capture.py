@@ -68,7 +68,7 @@ def remarks(result: Result) -> Iterator[str]:
         reasons = ", ".join(f"{number:,} {reason}" for reason, number in sorted(result.skipped.items()))
         yield f"! can't analyze {count(sum(result.skipped.values()), 'packet')}: {reasons}"
     if result.forgotten:
-        yield f"! the totals contain {count(result.forgotten, 'connection')} that are not listed"
+        yield f"! the totals contain {count(result.forgotten, 'unlisted connection')}"
     yield from (f"! {format_one_line(note)}" for note in result.notes)
 
 
