@@ -72,7 +72,7 @@ class Lab:
                 name = manifest["metadata"]["name"]
                 self.kubectl(context, "-n", namespace, "wait", f"pod/{name}", "--for=condition=Ready", "--timeout=60s")
 
-    def restart_pods(self, context: str, namespace: str, *names: str) -> None:
+    def delete_pods(self, context: str, namespace: str, *names: str) -> None:
         """Delete pods of a StatefulSet, and wait until the old pods are gone.
 
         ``kubectl delete`` can wait forever, because it can mistake the new pod for the old pod with the same name.

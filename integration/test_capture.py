@@ -185,7 +185,7 @@ def test_server_connections_have_their_protocol(federated: Mesh) -> None:
     # WAN gossip and RPC connections live long, so the test restarts a server to capture new connections.
     wanted = {f"WAN gossip to {FIRST}", f"server RPC in {FIRST}"}
     with capturing(federated, FIRST, "--sni", "*.consul") as capture:
-        federated.lab.restart_pods(SECOND, NAMESPACE, "consul-server-0")
+        federated.lab.delete_pods(SECOND, NAMESPACE, "consul-server-0")
         federated.kubectl(SECOND, "rollout", "status", "statefulset/consul-server", "--timeout=120s")
         federated.wait_until_healthy()
         document, _ = capture.ended()

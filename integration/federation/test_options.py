@@ -78,7 +78,7 @@ def test_expired_certificate_is_replaced_without_restarts(
     primary = configured.names[1]
     expire_certificate(configured, primary)
     broken = {f"consul-server-{number}" for number in range(restarted)}
-    configured.lab.restart_pods(primary, NAMESPACE, *sorted(broken))
+    configured.lab.delete_pods(primary, NAMESPACE, *sorted(broken))
     before = {pod: found for pod, found in list_servers(configured, primary).items() if pod not in broken}
     assert not configured.status()["healthy"]
 

@@ -222,7 +222,7 @@ def test_second_federate_changes_nothing(official: Official) -> None:
 def test_mesh_survives_restart_of_primary_server(official: Official) -> None:
     # Pods can restart at any time, for example after an eviction. The mesh must recover without meshkit.
     primary, token = official.contexts[PRIMARY], management(official)
-    official.restart_pods(primary, NAMESPACE, "consul-server-0")
+    official.delete_pods(primary, NAMESPACE, "consul-server-0")
     official.see_each_other(token)
 
 

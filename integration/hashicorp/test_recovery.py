@@ -107,7 +107,7 @@ def test_ca_rotation_survives_kill_and_waits_for_applications(official: Official
         gateways = ("-n", NAMESPACE, "pods", "-l", "meshkit.dev/draining")
         assert all(pod["metadata"].get("deletionTimestamp") for pod in official.get(context, *gateways)["items"])
     # Sidecars verify a server's certificate only when they connect.
-    official.restart_pods(official.contexts[SECONDARY], NAMESPACE, "consul-server-0")
+    official.delete_pods(official.contexts[SECONDARY], NAMESPACE, "consul-server-0")
     check_intentions_take_effect(official)
 
 

@@ -262,7 +262,7 @@ time.sleep(600)
         marks the other datacenter's servers as failed.
         """
         for placed in (self.source, self.destination):
-            self.lab.restart_pods(placed.datacenter, NAMESPACE, "consul-server-0")
+            self.lab.delete_pods(placed.datacenter, NAMESPACE, "consul-server-0")
             self.kubectl(placed.datacenter, "rollout", "status", "statefulset", "consul-server", "--timeout=60s")
         self.whole()
 

@@ -84,7 +84,7 @@ def test_reused_port_is_new_connection() -> None:
     assert (len(list(table.connections())), table.forgotten) == (1, 1)
 
 
-def test_forgotten_connections_count_only_if_they_match(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unlisted_connections_count_only_if_sni_matches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("meshkit.capture.table.MAX_CONNECTIONS", 1)
     table = filled(tls("other.example", client_port=40001), tls(client_port=40002), table=Table(name="backend.*"))
     assert (len(list(table.connections())), table.forgotten) == (1, 0)
