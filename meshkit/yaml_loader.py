@@ -5,3 +5,6 @@ from __future__ import annotations
 import yaml
 
 SAFE: type[yaml.SafeLoader] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+
+ERRORS = (yaml.YAMLError, ValueError, LookupError, AttributeError, OverflowError)
+"""The errors that PyYAML raises for invalid input. For example, ``!!int`` without digits causes an IndexError."""

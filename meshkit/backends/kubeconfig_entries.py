@@ -61,7 +61,7 @@ def _login(user: Mapping[str, Any]) -> str:
 def _read(name: str) -> Mapping[str, Any]:
     try:
         content = yaml.load(Path(name).expanduser().read_text(encoding="utf-8"), yaml_loader.SAFE)  # noqa: S506 - a safe loader
-    except (OSError, ValueError, RuntimeError, yaml.YAMLError):
+    except (OSError, RuntimeError, *yaml_loader.ERRORS):
         return {}
     return content if isinstance(content, Mapping) else {}
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from meshkit import yaml_loader
 from meshkit.config.problem import Problem
 from meshkit.consul import official
 from meshkit.errors import PULL_CHART
@@ -98,7 +99,7 @@ def read_chart(text: str, folder: Path) -> Chart:
         path = (folder / Path(text).expanduser()).resolve()
         content = _read_archive(path) if path.is_file() else (path / "Chart.yaml").read_bytes()
         described = yaml.safe_load(content[:MAX_BYTES])
-    except (OSError, RuntimeError, ValueError, yaml.YAMLError, tarfile.TarError, EOFError):
+    except (OSError, RuntimeError, tarfile.TarError, EOFError, *yaml_loader.ERRORS):
         described = None  # also for link loops, unknown home directories and files that are not archives
     if not isinstance(described, Mapping) or not isinstance(described.get("name"), str):
         raise UnusableError(f'expected light, hashicorp, or the directory or .tgz of a chart, not "{text}"')

@@ -13,6 +13,7 @@ from typing import Any
 
 import yaml
 
+from meshkit import yaml_loader
 from meshkit.config.problem import Problem, Where
 
 MAX_BYTES = 256 * 1024
@@ -86,7 +87,7 @@ class _Reader:
         try:
             value = node.value if node.tag in _TEXTS else self._loader.construct_object(node)
             json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
-        except (yaml.YAMLError, ValueError, TypeError, LookupError):
+        except (*yaml_loader.ERRORS, TypeError):
             raise BrokenError("the value has an unknown type or can't be written as JSON", line) from None
         return value
 

@@ -114,7 +114,9 @@ def test_all_kubeconfig_files_are_read(tmp_path: Path, monkeypatch: pytest.Monke
     broken.write_text("contexts: [")
     odd = tmp_path / "odd"
     odd.write_text("contexts: {a: b}\nclusters: [1, {name: 2}]\nusers: 5\n")
-    everything = [first, "", str(broken), str(tmp_path / "missing"), str(odd), second]
+    tagged = tmp_path / "tagged"
+    tagged.write_text("contexts: !!int")
+    everything = [first, "", str(broken), str(tmp_path / "missing"), str(odd), str(tagged), second]
     monkeypatch.setenv("KUBECONFIG", os.pathsep.join(everything))
     found = read_contexts()
     assert [(entry.name, entry.server, entry.file) for entry in found] == [

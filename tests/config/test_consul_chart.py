@@ -60,6 +60,7 @@ WRONG = {
     "a chart of an unknown minor": ("{name: consul, version: 1.2.3}", {}, "contains the official chart 1.2.3, which"),
     "an empty Chart.yaml": ("", {}, "--chart: expected light, hashicorp, or the directory or .tgz of a chart"),
     "a Chart.yaml that is no YAML": ("{", {}, "--chart: expected light, hashicorp, or the directory"),
+    "a tag without a value": ("version: !!int", {}, "--chart: expected light, hashicorp, or the directory"),
     "another version beside it": (OFFICIAL, {"chart_version": "2.0.3"}, "contains version 1.9.11"),
     "a repository beside it": (OFFICIAL, {"chart_repo": "https://r.example"}, "can't be set for the chart in"),
 }

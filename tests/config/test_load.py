@@ -195,6 +195,7 @@ WRONG = {
         "5: the value has an unknown type",
     ),
     "a tag without a value": (GOOD + "    servers: !!int\n", "5: the value has an unknown type"),
+    "a number that overflows": (GOOD + f"    servers: 1{':0' * 200}.0\n", "5: the value has an unknown type"),
     "a template that nobody filled in": (
         GOOD + "    values: {a: {{ .b }} }\n",
         "5: a key must be a printable string",
