@@ -14,6 +14,7 @@ from typing import Any
 
 import yaml
 
+from meshkit import yaml_loader
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.lab.waiting import wait_until
 
@@ -132,7 +133,7 @@ def _read(path: Path) -> Document:
         return {}
     except OSError as error:
         raise UsageError(f"can't read the kubeconfig {path}: {error.strerror}") from error
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
+    except yaml_loader.ERRORS as error:
         raise UsageError(f"the kubeconfig {path} is not valid YAML", hint=HINT) from error
     if document is None:
         return {}

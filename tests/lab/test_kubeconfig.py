@@ -248,6 +248,7 @@ class TestForeign:
         pytest.param("clusters: 1\n", id="a number for clusters"),
         pytest.param("contexts: [aks]\n", id="entries without names"),
         pytest.param("\x00", id="a zero byte"),
+        pytest.param("clusters: !!int\n", id="a tag without a value"),
     ],
 )
 def test_invalid_file_is_rejected_and_kept(path: Path, text: str) -> None:
