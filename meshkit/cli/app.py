@@ -36,6 +36,7 @@ COMMANDS = {
     "failover": "Send requests to another datacenter while a service is unavailable.",
     "probe": "Measure connectivity and latency, once or on a schedule.",
     "capture": "Show connections through a mesh gateway, with their destinations and TCP metrics.",
+    "consul": "Run Consul's command line program in a datacenter.",
     "upgrade": "Upgrade Consul, one datacenter after the other.",
     "rotate": "Replace secrets without interrupting traffic.",
     "backup": "Save the data of all datacenters in an encrypted file.",

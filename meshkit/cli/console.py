@@ -97,11 +97,16 @@ def print_error(error: MeshkitError) -> None:
         if part.hint:
             typer.echo(f"    hint: {part.hint}", err=True)
     if error.hint:
-        _line("hint", error.hint, typer.colors.CYAN)
+        print_hint(error.hint)
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
         traceback.print_exception(error)
+
+
+def print_hint(text: str) -> None:
+    """Print a hint on stderr."""
+    _line("hint", text, typer.colors.CYAN)
 
 
 def print_usage_error(error: typer.TyperException) -> None:

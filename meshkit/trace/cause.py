@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
@@ -21,9 +22,17 @@ SEVERITIES: dict[Severity, str] = {
 
 AT_DESTINATION: frozenset[Hop] = frozenset({"destination gateway", "destination sidecar", "service"})
 
+SERVER_LOGS = "logs -l component=server --prefix --tail=-1"
+"""Arguments of kubectl for the whole logs of all servers. Only the leader logs replication and the signing of CAs."""
+
+SHELL_WORDS = frozenset({"source", "destination", "service", "address", "id", "node"})
+"""Placeholders whose values come from clusters and can contain any character, so that commands need them quoted."""
+
 PAGE_NAMES = {
+    "consul": "meshkit consul --datacenter DATACENTER --",
     "kubectl": kubectl("CONTEXT", "NAMESPACE"),
     "kubectl_all": kubectl("CONTEXT"),
+    "server_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} {SERVER_LOGS}",
     "describe_pod": f"{kubectl('CONTEXT', 'NAMESPACE')} describe pod POD",
     "pod_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} logs POD --all-containers --tail 50",
 }
@@ -89,7 +98,8 @@ def _create_finding(evidence: Evidence, cause: Cause, detection: Detection) -> F
 
 def fill_placeholders(fix: str, names: Mapping[str, str]) -> str:
     """Replace placeholders such as ``{kubectl}``. A placeholder without a value becomes its name in capitals."""
-    return re.sub(r"\{([a-z_]+)\}", lambda match: names.get(match[1], match[1].upper()), fix)
+    quoted = {name: shlex.quote(value) if name in SHELL_WORDS else value for name, value in names.items()}
+    return re.sub(r"\{([a-z_]+)\}", lambda match: quoted.get(match[1], match[1].upper()), fix)
 
 
 def _get_names(evidence: Evidence, datacenter: str, hop: Hop) -> dict[str, str]:
@@ -97,8 +107,10 @@ def _get_names(evidence: Evidence, datacenter: str, hop: Hop) -> dict[str, str]:
     is_source = datacenter == route.source.datacenter and hop not in AT_DESTINATION
     side, service = (evidence.source, route.source) if is_source else (evidence.destination, route.destination)
     return {
+        "consul": f"meshkit consul --datacenter {side.datacenter} --",
         "kubectl": kubectl(side.context, side.namespace),
         "kubectl_all": kubectl(side.context),
+        "server_logs": f"{kubectl(side.context, side.namespace)} {SERVER_LOGS}",
         "source": route.source.service,
         "destination": route.destination.service,
         "source_dc": route.source.datacenter,
@@ -118,7 +130,8 @@ def _get_pod_commands(side: PathEnd, hop: Hop, service: str) -> dict[str, str]:
     elif side.pod:
         command, pods, pod = kubectl(side.context, side.pod.namespace), f"pod {side.pod.name}", side.pod.name
     else:
-        return dict.fromkeys(("describe_pod", "pod_logs"), f"{kubectl(side.context)} get pods -A | grep {service}")
+        search = f"{kubectl(side.context)} get pods -A | grep {shlex.quote(service)}"
+        return dict.fromkeys(("describe_pod", "pod_logs"), search)
     return {
         "describe_pod": f"{command} describe {pods}",
         "pod_logs": f"{command} logs {pod} --all-containers --tail 50",

@@ -115,7 +115,7 @@ CAUSES = (
         "the secondary datacenter rejects new tokens and does not apply changed policies",
         "/v1/acl/replication in the secondary datacenter reports that replication is not running or failed",
         "restore the replication token with meshkit federate. If replication still fails, search the server log: "
-        "{kubectl} logs consul-server-0 | grep -i replicat",
+        "{server_logs} | grep -i replicat",
         _detect_replication_problem,
         severity="warning",
     ),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from shlex import quote
 
 from meshkit.trace import request_progress
 from meshkit.trace.catalog import PERMISSIONS
@@ -66,7 +65,7 @@ def _detect_permissions(evidence: Evidence) -> Iterator[Detection]:
         text = (
             f"the intention from {rule.source} to {rule.destination} allows only some requests, and denied this request"
         )
-        yield Detection(text, names={"destination": quote(rule.destination)})
+        yield Detection(text, names={"destination": rule.destination})
 
 
 def _is_denied(evidence: Evidence) -> bool:
@@ -127,8 +126,7 @@ CAUSES = (
         "an intention's HTTP permissions or JWT requirement deny the request",
         "the destination's sidecar returns 403, but other paths or methods may work",
         "the intention has permissions or requires a JWT, and rbac.denied increased during the tagged request",
-        "compare the request with the intention: {kubectl} exec consul-server-0 -- consul config read -kind "
-        "service-intentions -name {destination}",
+        "compare the request with the intention: {consul} config read -kind service-intentions -name {destination}",
         _detect_permissions,
     ),
     Cause(
@@ -137,8 +135,8 @@ CAUSES = (
         "a changed intention has not reached the other datacenter",
         "requests are still allowed or denied as before the change",
         "the datacenters have different intentions for connections from the source to the destination",
-        "wait a minute. If the intentions still differ, search the server log for replication errors: {kubectl} logs "
-        "consul-server-0 | grep -i replicat",
+        "wait a minute. If the intentions still differ, search the server log for replication errors: "
+        "{server_logs} | grep -i replicat",
         _detect_not_replicated,
     ),
     Cause(

@@ -280,7 +280,7 @@ CAUSES = (
         "requests take several round trips, so short timeouts expire",
         "the kernel measures a round-trip time over 400 ms for connections to the other gateway",
         "ask the network team to check for a congested link or a detour. Rule out overloaded nodes first: "
-        "{kubectl_all} top nodes",
+        "{kubectl_all} describe nodes",
         _detect_latency,
         severity="warning",
     ),

@@ -234,8 +234,8 @@ CAUSES = (
         "connections are reset or end with status 502 or 503 (response flag UPE)",
         "Consul or the destination's sidecar reports protocol errors, or the two ends of the path use different "
         "protocols",
-        "correct Protocol in the destination's service-defaults. Show the current entry with: {kubectl} exec "
-        "consul-server-0 -- consul config read -kind service-defaults -name {destination}",
+        "correct Protocol in the destination's service-defaults. Show the current entry with: {consul} "
+        "config read -kind service-defaults -name {destination}",
         _detect_wrong_protocol,
     ),
     Cause(
@@ -262,8 +262,8 @@ CAUSES = (
         "the service responds slowly",
         "requests are slow or time out",
         "the tagged request reached the service, but the response took over a second or did not arrive",
-        "check the pod's CPU and memory usage, and the services that the pod calls: {kubectl_all} top pods -A | grep "
-        "{destination}",
+        "check the services that the pod calls, and compare the pod's CPU and memory usage with its limits: "
+        "{describe_pod}",
         _detect_slow,
     ),
     Cause(

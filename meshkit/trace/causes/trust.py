@@ -137,8 +137,9 @@ CAUSES = (
         "the mesh's CA root certificate has expired",
         "all TLS handshakes in the mesh fail",
         "the expiry date of the active root in /v1/connect/ca/roots is in the past",
-        "set a new private key with consul connect ca set-config, which rotates the root. Start from the current "
-        "configuration: {kubectl} exec consul-server-0 -- consul connect ca get-config",
+        "save the CA's settings with meshkit consul -- connect ca get-config > ca.json, and set Config.PrivateKeyBits "
+        "to 384, or to 256 if it is 384. Then create a new root: meshkit consul -- connect ca set-config -config-file "
+        "/dev/stdin < ca.json",
         _detect_expired_root,
     ),
     Cause(
@@ -186,7 +187,7 @@ CAUSES = (
         "source and destination trust different CA roots",
         "TLS handshakes between datacenters fail, but not within a datacenter, and ssl.fail_verify_error increases",
         "the two datacenters or Envoys have no CA root in common, or a TLS handshake fails because of an unknown CA",
-        "check that the primary datacenter signed the secondary's intermediate CA: {kubectl} logs consul-server-0 | "
+        "check that the primary datacenter signed the secondary's intermediate CA: {server_logs} | "
         "grep -i 'intermediate\\|root'",
         _detect_different_roots,
     ),
@@ -196,8 +197,8 @@ CAUSES = (
         "the sidecars have no TLS version or cipher in common",
         "connections are reset before a request is sent",
         "ssl.connection_error increased, no certificate was rejected, and meshkit's own TLS handshake succeeds",
-        "compare the TLS settings in the mesh config entry and in escape hatches of both sidecars: {kubectl} exec "
-        "consul-server-0 -- consul config read -kind mesh -name mesh",
+        "compare the TLS settings in escape hatches of both sidecars, and in the mesh config entry if it exists: "
+        "{consul} config read -kind mesh -name mesh",
         _detect_different_tls,
         severity="suspected",
     ),
