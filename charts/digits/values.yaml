@@ -12,6 +12,9 @@ imagePython: docker.io/library/python:3.13-slim
 imagePullPolicy: IfNotPresent
 # For registries that require credentials: [{name: SECRET}]
 imagePullSecrets: []
+# Nodes on which the pods may run, as in a pod's spec. Helm adds your labels to this selector.
+nodeSelector: {kubernetes.io/os: linux}
+tolerations: []
 # Only without injection: the Service of the Consul servers, and Secrets in this release's namespace. The token needs permission
 # to register the service, its sidecar and a node with the service's name.
 serverHost: consul-server-api.consul

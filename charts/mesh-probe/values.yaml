@@ -10,6 +10,9 @@ imagePython: docker.io/library/python:3.13-slim
 imagePullPolicy: IfNotPresent
 # For registries that require credentials: [{name: SECRET}]
 imagePullSecrets: []
+# Nodes on which the pods may run, as in a pod's spec. Helm adds your labels to this selector.
+nodeSelector: {kubernetes.io/os: linux}
+tolerations: []
 logLevel: warning
 caCert: {secretName: "", secretKey: tls.crt}
 # Needs permission to register the service, its sidecar and the node "mesh-probe".

@@ -9,7 +9,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from meshkit.consul import images
+from meshkit.consul import images, placement, pod_webhook
 from meshkit.consul.names import (
     CA,
     CONSUL_RELEASE,
@@ -28,6 +28,9 @@ SCHEDULE_IMAGES = ("imagePython", "imagePullPolicy", "imagePullSecrets")
 
 SERVER_USER = 100
 """The user ID in Consul's images."""
+
+INJECTOR_MEMORY = "1Gi"
+"""The injector's memory limit. It caches all Pods, Secrets and Services of the cluster, and the chart allows 200Mi."""
 
 FIRST_UPSTREAM_PORT = 9101
 PROBE_IMAGES = {
@@ -91,6 +94,7 @@ def consul_values(federation: Federation, datacenter: Datacenter, addresses: Map
     found = get_platform(datacenter.platform)
     if found and federation.official:
         own = merge(found.values, own)
+    own = merge(own, placement.create_values(official=federation.official))
     merged = merge(merge(values, own), datacenter.values)
     if federation.official and isinstance(merged["server"], Mapping):
         # Merge these strings and lists, because the user's would replace meshkit's.
@@ -100,6 +104,8 @@ def consul_values(federation: Federation, datacenter: Datacenter, addresses: Map
             "extraContainers": _extra_containers(federation, datacenter, merged),
         }
         merged["server"] = merge(merged["server"], ours)
+    if federation.official and isinstance(injector := merged["connectInject"], Mapping):
+        merged["connectInject"] = {**injector, "failurePolicy": pod_webhook.create_failure_policy(injector)}
     return merged
 
 
@@ -128,6 +134,7 @@ def schedule_values(federation: Federation, datacenter: Datacenter, archive: str
     return {
         **ours,
         **theirs,
+        **placement.get_probe_values(datacenter),
         "source": datacenter.name,
         "service": probe_service(datacenter.name),
         "consulName": CONSUL_RELEASE,
@@ -172,7 +179,12 @@ def _official(federation: Federation, datacenter: Datacenter) -> Values:
     access to all API servers. The chart's Service for the gateway has no load balancer, because meshkit creates one.
     """
     values: Values = {
-        "connectInject": {"enabled": True, "default": False, "transparentProxy": {"defaultEnabled": False}},
+        "connectInject": {
+            "enabled": True,
+            "default": False,
+            "transparentProxy": {"defaultEnabled": False},
+            "resources": {"limits": {"memory": INJECTOR_MEMORY}},
+        },
         "meshGateway": {
             "containerPort": GATEWAY_CONTAINER_PORT,
             "service": {"type": "ClusterIP"},
@@ -201,7 +213,7 @@ def _allow_drains(datacenter: Datacenter) -> Values:
     """Return values with which a node drain can evict servers and injectors.
 
     The chart's disruption budgets allow no eviction of a single server, or of one of up to two injectors. The cluster
-    can't create pods while no injector is ready, so two injectors prefer different nodes.
+    can't create pods with a sidecar while no injector is ready, so two injectors prefer different nodes.
     """
     values: Values = {"server": {"disruptionBudget": {"enabled": False}}} if datacenter.servers == 1 else {}
     count = count_injectors(datacenter)

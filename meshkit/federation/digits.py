@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.backends.base import Manifest, Ref
+from meshkit.consul import placement
 from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
 from meshkit.consul.images import get_probe_images
 from meshkit.consul.names import CA, SERVER_API
@@ -137,6 +138,7 @@ def _create_values(context: Context, part: Part) -> dict[str, Any]:
     official = context.federation.official
     values: dict[str, Any] = {
         **get_probe_images(context.federation, part.datacenter),
+        **placement.get_probe_values(part.datacenter),
         "component": part.component,
         "datacenter": part.datacenter.name,
         "inject": official,

@@ -50,6 +50,8 @@ class Platform:
     permissions: Sequence[str] = ()
     light_chart: str = ""
     no_load_balancer: str = ""
+    injector_rule: str = ""
+    api_server_rule: str = ""
 
 
 @dataclass(frozen=True)

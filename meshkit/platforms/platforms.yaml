@@ -20,6 +20,8 @@
 #   values        Helm values that the official chart needs on this platform
 #   permissions   additional objects that the official chart creates on this platform, as resource.group
 #   light_chart, no_load_balancer   notes for users of the light chart, and for clusters without a load balancer
+#   injector_rule    hint to let the API server reach the official chart's injector. CONTEXT is the kubeconfig context.
+#   api_server_rule  hint to let pods of the primary reach this cluster's API server
 # autoscalers: API groups of node autoscalers.
 # plugins: credential plugins, with hints to install them and to log in.
 # providers: auth providers that Kubernetes 1.26 removed, with hints to replace them.
@@ -54,6 +56,14 @@ platforms:
     balancers: [aws-controller, aws-auto-mode, aws-cloud-provider]
     storage: "install the EBS CSI driver, then make a gp2 or gp3 class the default, which EKS has not done since 1.30"
     node: t3.medium (2 vCPU, 4 GiB)
+    injector_rule: 'allow TCP 8080 from the security group of the control plane to that of the nodes. With
+      terraform-aws-eks, add this to node_security_group_additional_rules: consul = { type = "ingress", protocol = "tcp",
+      from_port = 8080, to_port = 8080, source_cluster_security_group = true }. Otherwise, run: aws ec2
+      authorize-security-group-ingress --group-id NODE_GROUP --source-group CLUSTER_GROUP --protocol tcp --port 8080'
+    api_server_rule: "connect the networks and allow TCP 443 in the cluster's security group, or allow the primary's
+      outbound addresses at the public endpoint (terraform-aws-eks: endpoint_public_access and
+      endpoint_public_access_cidrs). RANGES replaces the current list: aws eks update-cluster-config --name CLUSTER
+      --resources-vpc-config endpointPublicAccess=true,publicAccessCidrs=RANGES"
   gke:
     title: GKE
     markers:
@@ -67,6 +77,11 @@ platforms:
     balancers: [gcp]
     storage: "kubectl annotate storageclass standard-rwo storageclass.kubernetes.io/is-default-class=true"
     node: e2-standard-2 (2 vCPU, 8 GiB)
+    injector_rule: "add a firewall rule with the network, source range and target tag of the rule gke-CLUSTER-*-master:
+      gcloud compute firewall-rules create consul-injector --allow tcp:8080 --network NETWORK --source-ranges RANGE
+      --target-tags TAG"
+    api_server_rule: "add the primary's outbound addresses to the authorized networks. RANGES replaces the current list:
+      gcloud container clusters update CLUSTER --enable-master-authorized-networks --master-authorized-networks RANGES"
   aks:
     title: AKS
     markers:
@@ -78,6 +93,11 @@ platforms:
     balancers: [azure]
     storage: "kubectl annotate storageclass managed-csi storageclass.kubernetes.io/is-default-class=true"
     node: Standard_D2s_v5 (2 vCPU, 8 GiB)
+    injector_rule: "allow TCP 8080 to pods from the API server's subnet, or without VNet integration from the pods
+      konnectivity-agent in kube-system, in your network security groups and NetworkPolicies"
+    api_server_rule: "connect the networks of a private cluster, or add the primary's outbound addresses to the authorized
+      ranges. RANGES replaces the current list: az aks update --resource-group GROUP --name CLUSTER
+      --api-server-authorized-ip-ranges RANGES"
   k3s:
     title: k3s
     markers:
@@ -100,6 +120,8 @@ platforms:
     fixed_consul: true
     storage: "re-create the lab: run meshkit lab down, then meshkit lab up"
     node: a lab node
+    injector_rule: &open "turn off the lab's firewall: meshkit lab up CONTEXT --no-firewall"
+    api_server_rule: *open
   kind:
     title: kind
     markers:
@@ -120,6 +142,8 @@ platforms:
     balancers: [aws-controller, aws-cloud-provider]
     storage: "install the EBS CSI driver and make one of its classes the default"
     node: t3.medium (2 vCPU, 4 GiB)
+    injector_rule: "allow TCP 8080 from the security group of the control plane to that of the nodes: aws ec2
+      authorize-security-group-ingress --group-id NODE_GROUP --source-group CLUSTER_GROUP --protocol tcp --port 8080"
   azure:
     title: Kubernetes on Azure
     markers: {providers: ["azure://"]}

@@ -123,7 +123,7 @@ def test_cpu_limits_are_removed() -> None:
     federation = official()
     values = rendered(federation.primary, federation)
     for part in (values["server"], values["meshGateway"], values["connectInject"], values["global"]["acls"]):
-        assert part["resources"] == {"limits": {"cpu": None}}
+        assert part["resources"]["limits"]["cpu"] is None
     theirs = {"server": {"resources": {"limits": {"cpu": "2"}}}}
     values = rendered(replace(federation.primary, values=theirs), federation)
     assert values["server"]["resources"] == {"limits": {"cpu": "2"}}

@@ -22,6 +22,7 @@ global:
     resources:
       limits:
         cpu: null
+    nodeSelector: 'kubernetes.io/os: linux'
   federation:
     enabled: true
 server:
@@ -40,6 +41,7 @@ server:
   resources:
     limits:
       cpu: null
+  nodeSelector: 'kubernetes.io/os: linux'
   extraConfig: '{"disable_update_check": true, "retry_interval_wan": "3s"}'
   extraContainers:
   - name: shutdown-delay
@@ -93,6 +95,7 @@ meshGateway:
     resources:
       limits:
         cpu: null
+  nodeSelector: 'kubernetes.io/os: linux'
 connectInject:
   enabled: true
   default: false
@@ -100,6 +103,7 @@ connectInject:
     defaultEnabled: false
   resources:
     limits:
+      memory: 1Gi
       cpu: null
   apiGateway:
     managedGatewayClass:
@@ -113,7 +117,13 @@ connectInject:
   affinity: '{"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
     [{"weight": 100, "podAffinityTerm": {"topologyKey": "kubernetes.io/hostname",
     "labelSelector": {"matchLabels": {"app": "consul", "component": "connect-injector"}}}}]}}'
+  nodeSelector: 'kubernetes.io/os: linux'
+  failurePolicy: "Fail\n  matchConditions: [{\"name\": \"asks-for-sidecar\", \"expression\"\
+    : \"has(object.metadata.annotations) && 'consul.hashicorp.com/connect-inject'\
+    \ in object.metadata.annotations && !(object.metadata.annotations['consul.hashicorp.com/connect-inject']\
+    \ in ['0', 'f', 'F', 'false', 'FALSE', 'False'])\"}]"
 webhookCertManager:
   resources:
     limits:
       cpu: null
+  nodeSelector: 'kubernetes.io/os: linux'

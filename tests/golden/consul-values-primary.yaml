@@ -27,6 +27,7 @@ server:
   replicas: 3
   serverCert:
     secretName: meshkit-server-cert
+  nodeSelector: 'kubernetes.io/os: linux'
 meshGateway:
   enabled: true
   replicas: 2
@@ -37,3 +38,4 @@ meshGateway:
   aclToken:
     secretName: meshkit-mesh-gateway-token
     secretKey: token
+  nodeSelector: 'kubernetes.io/os: linux'

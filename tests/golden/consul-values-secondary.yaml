@@ -30,6 +30,7 @@ server:
   replicas: 3
   serverCert:
     secretName: meshkit-server-cert
+  nodeSelector: 'kubernetes.io/os: linux'
 meshGateway:
   enabled: true
   replicas: 2
@@ -40,3 +41,4 @@ meshGateway:
   aclToken:
     secretName: meshkit-mesh-gateway-token
     secretKey: token
+  nodeSelector: 'kubernetes.io/os: linux'

@@ -26,6 +26,10 @@ spec:
       serviceAccountName: {{ .Release.Name }}
       terminationGracePeriodSeconds: 5
       enableServiceLinks: false
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 100

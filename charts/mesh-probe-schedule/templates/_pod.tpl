@@ -3,6 +3,10 @@ restartPolicy: Never
 serviceAccountName: {{ .root.Release.Name }}
 automountServiceAccountToken: false
 enableServiceLinks: false
+nodeSelector: {{- toYaml .root.Values.nodeSelector | nindent 2 }}
+{{- with .root.Values.tolerations }}
+tolerations: {{- toYaml . | nindent 2 }}
+{{- end }}
 terminationGracePeriodSeconds: 10
 securityContext:
   runAsNonRoot: true

@@ -30,6 +30,10 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 5
       enableServiceLinks: false
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
       securityContext:
         {{- include "probe.podSecurity" . | nindent 8 }}
         {{- if .Values.agent.enabled }}

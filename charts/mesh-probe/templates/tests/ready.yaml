@@ -13,6 +13,10 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   enableServiceLinks: false
+  nodeSelector: {{- toYaml .Values.nodeSelector | nindent 4 }}
+  {{- with .Values.tolerations }}
+  tolerations: {{- toYaml . | nindent 4 }}
+  {{- end }}
   securityContext: {{- include "probe.podSecurity" . | nindent 4 }}
   containers:
     - name: registered
