@@ -98,6 +98,8 @@ def print_error(error: MeshkitError) -> None:
             typer.echo(f"    hint: {part.hint}", err=True)
     if error.hint:
         print_hint(error.hint)
+    for note in getattr(error, "__notes__", ()):  # from add_note()
+        _line("note", note, typer.colors.CYAN)
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:

@@ -25,7 +25,7 @@ AT_DESTINATION: frozenset[Hop] = frozenset({"destination gateway", "destination 
 SERVER_LOGS = "logs -l component=server --prefix --tail=-1"
 """Arguments of kubectl for the whole logs of all servers. Only the leader logs replication and the signing of CAs."""
 
-SHELL_WORDS = frozenset({"source", "destination", "service", "address", "id", "node"})
+SHELL_WORDS = frozenset({"source", "destination", "service", "address", "id", "node", "name", "kind"})
 """Placeholders whose values come from clusters and can contain any character, so that commands need them quoted."""
 
 PAGE_NAMES = {
