@@ -21,6 +21,12 @@ def kubectl(context: str, namespace: str = "") -> str:
     return f"kubectl --context {shlex.quote(context)}" + (f" -n {namespace}" if namespace else "")
 
 
+def parse_version(version: str) -> tuple[int, int] | None:
+    """Return the major and minor number of an API server's version, such as ``v1.34.4-eks-1``, or None."""
+    numbers = re.match(r"v(\d+)\.(\d+)", version)
+    return (int(numbers[1]), int(numbers[2])) if numbers else None
+
+
 def get_condition(manifest: Manifest, kind: str) -> Manifest:
     """Return a condition from an object's status, or an empty dictionary if the status does not contain it."""
     conditions = (manifest.get("status") or {}).get("conditions") or ()

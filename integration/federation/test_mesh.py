@@ -15,6 +15,7 @@ pytestmark = pytest.mark.lab
 
 BOTH_WAYS = pytest.mark.parametrize("way", [1, -1], ids=["from the primary", "to the primary"])
 STEPS = [
+    "webhook",
     "certificates",
     "preflight",
     "trust",

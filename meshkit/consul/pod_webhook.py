@@ -24,6 +24,9 @@ TRUE, FALSE = ("1", "t", "T", "true", "TRUE", "True"), ("0", "f", "F", "false", 
 MINIMUM_VERSION = (1, 28)
 """The first Kubernetes version that evaluates ``matchConditions`` by default. Older versions drop the field."""
 
+USER_LIMITS = ("namespaceSelector", "failurePolicy")
+"""Values below ``connectInject`` with which users decide themselves which pods depend on the injector."""
+
 
 def create_conditions(injector: Mapping[str, Any]) -> list[dict[str, str]]:
     """Return the ``matchConditions`` for the Helm values below ``connectInject``."""

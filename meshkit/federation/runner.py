@@ -15,7 +15,17 @@ from meshkit.events import Finished, Started, TaskFailed
 from meshkit.federation.config_entries import service_failover
 from meshkit.federation.context import Context
 from meshkit.federation.dns import forwarding
-from meshkit.federation.steps import certificates, datacenters, gateways, preflight, proxies, settings, trust, verify
+from meshkit.federation.steps import (
+    certificates,
+    datacenters,
+    gateways,
+    preflight,
+    proxies,
+    settings,
+    trust,
+    verify,
+    webhook,
+)
 
 
 @dataclass(frozen=True)
@@ -35,8 +45,9 @@ class Step:
 
 
 STEPS = (
+    Step("webhook", "only pods with a sidecar need the injector", webhook.plan, webhook.act, 1, is_independent=True),
     Step("certificates", "renewed server certificates", certificates.plan, certificates.act, 5, is_independent=True),
-    Step("preflight", "deleted stale resources", preflight.plan, preflight.act, 2),
+    Step("preflight", "clusters are ready for Consul", preflight.plan, preflight.act, 2),
     Step("trust", "wrote settings, certificates, keys and tokens", trust.plan, trust.act, 2),
     Step("gateways", "mesh gateways have load balancers", gateways.plan, gateways.act, 3),
     Step("datacenters", "installed Consul", datacenters.plan, datacenters.act, 10),

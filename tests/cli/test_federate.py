@@ -47,7 +47,7 @@ def test_result_as_json(meshkit: Meshkit) -> None:
     found = json.loads(result.out)
     assert found["primary"] == "aks"
     assert [dc["gateway"]["address"] for dc in found["datacenters"]] == ["203.0.113.1", "203.0.113.2"]
-    assert [step["name"] for step in found["steps"][:2]] == ["certificates", "preflight"]
+    assert [step["name"] for step in found["steps"][:3]] == ["webhook", "certificates", "preflight"]
 
 
 def test_dry_run_changes_nothing(meshkit: Meshkit, world: FakeFederation) -> None:

@@ -75,7 +75,8 @@ def test_plan_writes_nothing(world: FakeFederation) -> None:
     found = runner.plan(world.context(killer=killer))
     assert killer.writes == 0
     assert [step.name for step, _ in found] == [step.name for step in STEPS]
-    assert all(changes for step, changes in found if step.name not in ("certificates", "preflight", "dns", "failover"))
+    idle = {"webhook", "certificates", "preflight", "dns", "failover"}
+    assert all(changes for step, changes in found if step.name not in idle)
     assert {name: cluster.everything() for name, cluster in world.clusters.items()} == before
     assert not world.state.path.exists()
 

@@ -17,7 +17,7 @@ server:
   serverCert: {secretName: null}
   extraConfig: "{}"
   annotations: null
-connectInject: {enabled: false, default: false, transparentProxy: {defaultEnabled: true}}
+connectInject: {enabled: false, default: false, failurePolicy: Fail, transparentProxy: {defaultEnabled: true}}
 meshGateway:
   enabled: false
   replicas: 1
