@@ -39,7 +39,7 @@ def destroy(
       meshkit destroy --skip gke
       meshkit destroy --context aks --context eks     # without the federation's state directory
     """
-    from meshkit.federation.removal import teardown, uninstall
+    from meshkit.federation.removal import leftovers, teardown, uninstall
     from meshkit.federation.state import lock
 
     # Without a state directory, a skipped cluster has no context, so that only a part of the federation is found.
@@ -53,6 +53,6 @@ def destroy(
         uninstall.report_user_resources(opened, removed)
         confirm(f"remove federation {opened.federation.name} with all its data from {places}?", yes=yes)
         with_lease = any(dc.primary for dc in removed) and teardown.has_primary(opened, ())
-        with lock.held(opened, with_lease=with_lease) as locked:
+        with lock.held(opened, with_lease=with_lease) as locked, leftovers.report_removal(opened, removed):
             teardown.destroy_federation(locked, removed)
     typer.echo(f"removed federation {opened.federation.name}")

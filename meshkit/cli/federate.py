@@ -188,17 +188,19 @@ def prepare_result(context: Context, results: Sequence[StepResult], output: str)
 def _run(context: Context, output: str, shared: bytes | None) -> Callable[[], None]:
     """Run all steps. Return a function that prints the result."""
     from meshkit.federation import runner
-    from meshkit.federation.removal import teardown
+    from meshkit.federation.install import application_pods
+    from meshkit.federation.removal import leftovers, teardown
     from meshkit.federation.runner import STEPS
     from meshkit.federation.state import lock, shared_state
 
     if not teardown.has_primary(context, ()):
-        # The lease is in the primary's cluster. Certificates don't need it, because two runs can renew the same one.
+        # The lease is in the primary's cluster. These steps don't need it, because two runs can't conflict in them.
         with lock.held(context, with_lease=False) as locked:
             runner.run(locked, [step for step in STEPS if step.is_independent])
-    with lock.held(context) as locked:
+    with lock.held(context) as locked, leftovers.report_installation(context):
         results = runner.run(locked)
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))
             context.observe(Note("stored the encrypted CA key in this cluster", context.federation.primary.name))
+    application_pods.report_missing_sidecars(context)
     return prepare_result(context, results, output)

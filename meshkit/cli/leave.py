@@ -44,7 +44,7 @@ def leave(
       meshkit leave eks
       meshkit leave gke doks --unreachable
     """
-    from meshkit.federation.removal import datacenter_removal, uninstall
+    from meshkit.federation.removal import datacenter_removal, leftovers, uninstall
     from meshkit.federation.state import lock
 
     with federation.open(timeout_s=parse_timeout(timeout)) as context:
@@ -56,7 +56,8 @@ def leave(
             uninstall.report_user_resources(context, leaving.datacenters)
             what = f"and delete Consul with its volumes and Secrets in {clusters}" if clusters else "completely"
         confirm(f"remove {names} from federation {context.federation.name} {what}?", yes=yes)
-        with lock.held(context) as locked:
+        cleared = () if unreachable else leaving.datacenters
+        with lock.held(context) as locked, leftovers.report_removal(context, cleared):
             datacenter_removal.remove_from_federation(
                 locked, leaving, unreachable=unreachable, keep_secrets=keep_secrets
             )

@@ -84,7 +84,8 @@ def rotate(
                 execution.confirm(f"replace {', '.join(names)} in federation {name}?")
             # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
             with lock.held(context, with_lease=not if_due or teardown.has_primary(context, ())) as locked:
-                results = runner.run(locked, steps)
+                with catalog.report_unfinished(locked, names):
+                    results = runner.run(locked, steps)
                 show = partial(_show, name, names, results, catalog.find_problem(locked, names), execution.output)
     show()
 

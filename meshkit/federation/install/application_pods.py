@@ -8,19 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from meshkit.backends.base import Manifest
+from meshkit.backends.base import Manifest, Ref
+from meshkit.consul import pod_webhook
 from meshkit.errors import MeshkitError
+from meshkit.events import Note
+from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
 from meshkit.kubernetes import kubectl
 from meshkit.model import Datacenter
 from meshkit.pki import inspect
 
 API_GATEWAY_LABEL = "gateway.consul.hashicorp.com/managed"
-SELECTORS = ("consul.hashicorp.com/connect-inject-status=injected", f"{API_GATEWAY_LABEL}=true")
+STATUS_LABEL = "consul.hashicorp.com/connect-inject-status"
+SELECTORS = (f"{STATUS_LABEL}=injected", f"{API_GATEWAY_LABEL}=true")
 """Label selectors for pods with a sidecar, and for the pods of API gateways."""
 
 CA_VARIABLE = "CONSUL_CACERT_PEM"
+MAX_NAMES = 5
 
 
 @dataclass(frozen=True)
@@ -39,7 +45,7 @@ class ApplicationPod:
     def workload(self) -> str:
         """Return the workload that ``kubectl rollout restart`` accepts, or an empty string if the pod has none."""
         meta = self.manifest["metadata"]
-        suffix = f"-{meta['labels'].get('pod-template-hash')}"
+        suffix = f"-{(meta.get('labels') or {}).get('pod-template-hash')}"
         for owner in meta.get("ownerReferences") or ():
             if owner["kind"] in ("StatefulSet", "DaemonSet"):
                 return f"{owner['kind'].lower()}/{owner['name']}"
@@ -64,13 +70,46 @@ def list_pods(context: Context, datacenters: Sequence[Datacenter]) -> list[Appli
 
     def read(dc: Datacenter) -> list[Manifest]:
         found = (pod for selector in SELECTORS for pod in context.kube[dc.name].list("Pod", selector=selector))
-        running = (pod for pod in found if pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"))
-        return [pod for pod in running if not pod["metadata"].get("deletionTimestamp")]
+        return list(filter(_is_active, found))
 
     if not context.federation.official:
         return []
     found = context.each(read, datacenters)
     return [ApplicationPod(dc, pod) for dc in datacenters for pod in found[dc.name]]
+
+
+def report_missing_sidecars(context: Context) -> None:
+    """Warn about pods that ask for a sidecar and have none, for example because they are older than the injector.
+
+    Skip clusters whose pods can't be listed.
+    """
+    found, _ = call_all({dc.name: partial(_find_without_sidecar, context, dc) for dc in context.federation.datacenters})
+    for name, pods in found.items():
+        if not pods:
+            continue
+        more = f" and {len(pods) - MAX_NAMES} more" if len(pods) > MAX_NAMES else ""
+        text = f"these pods ask for a sidecar, but have none: {', '.join(pod.name for pod in pods[:MAX_NAMES])}{more}"
+        if not context.federation.official:
+            text += ". The light chart injects no sidecars"
+        elif commands := create_commands(pods):
+            text += f". To add the sidecars, restart the pods: {' && '.join(commands)}"
+        context.observe(Note(text, name))
+
+
+def _find_without_sidecar(context: Context, dc: Datacenter) -> list[ApplicationPod]:
+    kube = context.kube[dc.name]
+    names = [
+        Ref("Pod", metadata["name"], metadata["namespace"])
+        for metadata in kube.list_metadata("Pod", "")
+        if (metadata.get("annotations") or {}).get(pod_webhook.ANNOTATION) in pod_webhook.TRUE
+        and STATUS_LABEL not in (metadata.get("labels") or {})
+    ]
+    return [ApplicationPod(dc, pod) for pod in map(kube.get, names) if pod and _is_active(pod)]
+
+
+def _is_active(pod: Manifest) -> bool:
+    has_ended = pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+    return not has_ended and not pod["metadata"].get("deletionTimestamp")
 
 
 def find_without_new_ca(context: Context, datacenters: Sequence[Datacenter]) -> list[ApplicationPod]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 
 from meshkit.errors import MeshkitError
 from meshkit.federation import runner
@@ -12,6 +13,7 @@ from meshkit.federation.rotation.replacement import limit_timeout, require_clust
 from meshkit.federation.runner import STEPS, Step
 from meshkit.federation.steps import verify
 from meshkit.model import Federation
+from meshkit.pki import inspect
 
 ROTATIONS: Mapping[str, Sequence[Step]] = {
     "certificates": certificates.STEPS,
@@ -32,6 +34,20 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
     # The rotation of the CA also replaces the certificates, but only after all datacenters trust the new CA.
     needed = [name for name in names if name != "certificates" or "ca" not in names]
     return tuple(dict.fromkeys(step for name in needed for step in rotations[name]))
+
+
+@contextmanager
+def report_unfinished(context: Context, names: Sequence[str]) -> Iterator[None]:
+    """Add notes to an error if a rotation has begun, because the old secrets stay valid until it ends."""
+    try:
+        yield
+    except MeshkitError as error:
+        secrets, authorities = context.state.secrets(), inspect.inspect_all(context.state.ca_certificate() or "")
+        if len(authorities) > 1 or (secrets and (secrets.upcoming or secrets.retired)):
+            error.add_note("left in the clusters: an unfinished rotation, in which the old secrets can still be valid")
+            command = f"meshkit rotate {' '.join(names)} --federation {context.federation.name}"
+            error.add_note(f"to remove the old secrets, finish the rotation: {command}")
+        raise
 
 
 def find_problem(context: Context, names: Sequence[str]) -> MeshkitError | None:

@@ -1,0 +1,131 @@
+"""Tell users what a failed or interrupted command left in the clusters, and how to remove it."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TypeVar
+
+from meshkit.backends.base import Ref
+from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, INJECTOR, PROBE, PROBE_RELEASE, SCHEDULE_RELEASE
+from meshkit.errors import CombinedError, MeshkitError, UnreachableError
+from meshkit.events import Note
+from meshkit.federation.concurrent_calls import call_all
+from meshkit.federation.context import Context
+from meshkit.federation.install import workloads
+from meshkit.federation.preflight import cluster_facts
+from meshkit.federation.removal import teardown
+from meshkit.federation.removal.uninstall import WEBHOOKS
+from meshkit.model import Datacenter
+
+TIMEOUT_S = 10.0
+"""The time in seconds by which reading the clusters may delay the error."""
+
+NOUNS = {
+    "pod": "pod",
+    "persistentvolumeclaim": "volume claim",
+    "service": "Service",
+    "secret": "Secret",
+    "configmap": "ConfigMap",
+}
+T = TypeVar("T")
+
+
+@contextmanager
+def report_installation(context: Context) -> Iterator[None]:
+    """Add notes to an error of ``federate``: what the clusters contain, and the command that removes it.
+
+    Never suggest removing a datacenter that was complete before this run.
+    """
+    before = context.state.identity()
+    members = {dc.name for dc in before.federation.datacenters} if before else set()
+    try:
+        yield
+    except KeyboardInterrupt:
+        if new := [dc for dc in _get_members(context) if dc.name not in members]:
+            names = ", ".join(dc.name for dc in new)
+            context.observe(Note(f"the new objects stay in {names}. {_format_removal(context, new)}"))
+        raise
+    except MeshkitError as error:
+
+        def is_unfinished(dc: Datacenter) -> bool:
+            return dc.name not in members or not workloads.has_object(context, dc, "Deployment", PROBE)
+
+        found = _read_all(is_unfinished, _get_members(context), error)
+        unfinished = [dc for dc in _get_members(context) if found.get(dc.name, dc.name not in members)]
+        if _add_inventory(context, unfinished, error):
+            error.add_note(f"to continue, run the command again. {_format_removal(context, unfinished)}")
+        elif (after := context.state.identity()) and before and after.federation != before.federation:
+            error.add_note(
+                "left in the clusters: the new desired state, which not all datacenters may have yet. "
+                "To go back, run meshkit federate with the earlier options or file"
+            )
+        raise
+
+
+@contextmanager
+def report_removal(context: Context, datacenters: Sequence[Datacenter]) -> Iterator[None]:
+    """Add notes to an error of a removal: what the clusters still contain."""
+    try:
+        yield
+    except MeshkitError as error:
+        if _add_inventory(context, datacenters, error):
+            error.add_note("to remove the rest, run the command again")
+        raise
+
+
+def _get_members(context: Context) -> list[Datacenter]:
+    """Return the datacenters in the state directory. meshkit installs nothing in other clusters."""
+    identity = context.state.identity()
+    saved = {dc.name for dc in identity.federation.datacenters} if identity else set()
+    return [dc for dc in context.federation.datacenters if dc.name in saved]
+
+
+def _format_removal(context: Context, datacenters: Sequence[Datacenter]) -> str:
+    names = [dc.name for dc in datacenters]
+    command = ["destroy"] if any(dc.primary for dc in datacenters) else ["leave", *names]
+    where = "all clusters" if command == ["destroy"] else ", ".join(names)
+    words = shlex.join(["meshkit", *command, "--federation", context.federation.name])
+    return f"To remove Consul with its data from {where} instead, run: {words}"
+
+
+def _add_inventory(context: Context, datacenters: Sequence[Datacenter], error: MeshkitError) -> bool:
+    """Add a note for each cluster that has objects of the federation or can't be read. Return whether there is one."""
+    found = _read_all(partial(_describe, context), datacenters, error)
+    texts = {dc.name: found.get(dc.name, "unknown, because meshkit can't read the cluster") for dc in datacenters}
+    for name, text in texts.items():
+        if text:
+            error.add_note(f"left in {name}: {text}")
+    return any(texts.values())
+
+
+def _read_all(read: Callable[[Datacenter], T], datacenters: Sequence[Datacenter], error: MeshkitError) -> dict[str, T]:
+    """Return the results of all clusters that respond. Don't wait again for a cluster that ``error`` names."""
+    parts = error.errors if isinstance(error, CombinedError) else (error,)
+    lost = {part.scope for part in parts if isinstance(part, UnreachableError)}
+    calls = {dc.name: partial(read, dc) for dc in datacenters if lost.isdisjoint((dc.name, dc.context))}
+    return call_all(calls, TIMEOUT_S)[0]
+
+
+def _describe(context: Context, dc: Datacenter) -> str:
+    """Return the federation's objects in a cluster, or an empty string if the cluster has none."""
+    kube, identity = context.kube[dc.name], context.state.identity()
+    marker = cluster_facts.read_marker(kube, dc.namespace)
+    if marker is None or (identity and marker.federation_id != identity.id):
+        return ""
+    helm = context.helm(dc.name)
+    releases = (CONSUL_RELEASE, PROBE_RELEASE, SCHEDULE_RELEASE)
+    parts = [f"Helm release {name}" for name in releases if helm.release(name, dc.namespace)]
+    objects = list(teardown.find_leftovers(context, dc))
+    if (gateway := f"service/{GATEWAY_SERVICE}") in objects:
+        objects.remove(gateway)
+        parts.append(f"load balancer {GATEWAY_SERVICE}")
+    counts = Counter(name.partition("/")[0] for name in objects)
+    parts += (f"{counts[kind]} {noun}{'s' * (counts[kind] > 1)}" for kind, noun in NOUNS.items() if counts[kind])
+    text = f"{', '.join(parts)} in namespace {dc.namespace}"
+    if context.federation.official and kube.get(Ref(WEBHOOKS[0], INJECTOR)):
+        text += ", and the chart's CRDs and webhooks. Pods that ask for a sidecar start only while the injector runs"
+    return text
