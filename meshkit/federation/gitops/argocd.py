@@ -1,7 +1,6 @@
 """Create Argo CD Applications.
 
-Argo CD applies the output of ``helm template``, so the clusters get no Helm releases. Argo CD must ignore the
-``caBundle`` that the injector writes into the webhooks.
+Argo CD applies the output of ``helm template``, so the clusters get no Helm releases.
 """
 
 from __future__ import annotations
@@ -12,14 +11,17 @@ from typing import Any
 from meshkit.backends.base import Manifest
 from meshkit.consul.values import Values, merge
 from meshkit.federation.gitops.rendering import RenderedDatacenter, RenderedRelease, Repository
+from meshkit.federation.gitops.yaml_text import dump_yaml
 
 NAMESPACE = "argocd"
-CABUNDLES = {
-    "group": "admissionregistration.k8s.io",
-    "kind": "MutatingWebhookConfiguration",
-    "jqPathExpressions": [".webhooks[]?.clientConfig.caBundle"],
-}
-VALIDATING = CABUNDLES | {"kind": "ValidatingWebhookConfiguration"}
+WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
+WEBHOOK_CHANGES = (
+    ".webhooks[]?.clientConfig.caBundle",
+    '.webhooks[]?.namespaceSelector.matchExpressions[]? | select(.key == "control-plane")',
+    '.webhooks[]?.namespaceSelector.matchExpressions[]? | select(.key == "kubernetes.azure.com/managedby")',
+)
+"""The jq paths of fields that the chart's certificate manager and the admissions enforcer of AKS add to webhooks."""
+
 CHART_VALUES: Values = {"global": {"argocd": {"enabled": True}}}
 """Helm values that make the Job ``server-acl-init`` a hook. Otherwise, Argo CD re-creates the completed Job forever."""
 
@@ -40,14 +42,18 @@ def create_applications(rendering: RenderedDatacenter, repository: Repository) -
                     "automated": {"selfHeal": True},
                     "syncOptions": ["ServerSideApply=true", "RespectIgnoreDifferences=true"],
                 },
-                "ignoreDifferences": [CABUNDLES, VALIDATING],
+                "ignoreDifferences": [
+                    {"group": "admissionregistration.k8s.io", "kind": kind, "jqPathExpressions": list(WEBHOOK_CHANGES)}
+                    for kind in WEBHOOK_KINDS
+                ],
             },
         }
 
 
 def _create_source(release: RenderedRelease, repository: Repository) -> dict[str, Any]:
     values = merge(CHART_VALUES, release.values) if release.official else release.values
-    source, helm = release.source, {"releaseName": release.name, "valuesObject": values}
+    # In ``valuesObject``, a patch of the Application would drop each null, which removes a default (argo-cd#16312).
+    source, helm = release.source, {"releaseName": release.name, "values": dump_yaml(values)}
     if source.local:
         return {
             "repoURL": repository.url,

@@ -8,14 +8,13 @@ import tarfile
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Literal
-
-import yaml
+from typing import Literal
 
 from meshkit.backends.base import Manifest
 from meshkit.errors import PULL_CHART, MeshkitError, UsageError
 from meshkit.federation.gitops import argocd, flux, terraform
 from meshkit.federation.gitops.rendering import RenderedDatacenter, Repository
+from meshkit.federation.gitops.yaml_text import dump_yaml
 from meshkit.federation.state.private_folder import PrivateFolder
 from meshkit.pki.material import REDACTED
 
@@ -99,28 +98,6 @@ def find_local_charts(renderings: Sequence[RenderedDatacenter]) -> dict[str, Pat
     """Return the local charts to copy, by their path in the repository."""
     sources = (release.source for one in renderings for release in one.releases)
     return {source.path: source.local for source in sources if source.local}
-
-
-class _Dumper(yaml.SafeDumper):
-    """A YAML writer without anchors, which are unusual in manifests."""
-
-    def ignore_aliases(self, data: Any) -> bool:
-        """Return True, so that repeated objects are written in full."""
-        del data
-        return True
-
-
-def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    style = "|" if "\n" in text else None
-    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
-
-
-_Dumper.add_representer(str, _represent_text)
-
-
-def dump_yaml(value: Mapping[str, Any]) -> str:
-    """Return one YAML document."""
-    return str(yaml.dump(value, Dumper=_Dumper, sort_keys=False, width=120, allow_unicode=True))
 
 
 def dump_yaml_documents(manifests: Iterable[Manifest]) -> str:

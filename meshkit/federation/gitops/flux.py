@@ -17,6 +17,13 @@ TIMEOUT = "15m"
 The official chart's Jobs wait for the primary, which can take longer than Flux's default of 5 minutes.
 """
 
+NO_REMEDIATION = {"retries": 0, "remediateLastFailure": False}
+"""Settings with which Flux leaves a failed release as it is.
+
+Before each retry, Flux would uninstall the release or roll it back, and so start an older Consul on newer data. The
+strategy ``RetryOnFailure`` retries without that, but Flux before 2.7 rejects a HelmRelease that has it.
+"""
+
 
 def create_manifests(rendering: RenderedDatacenter, repository: Repository) -> Iterator[Manifest]:
     """Yield the sources of a datacenter's releases, then the releases."""
@@ -41,9 +48,9 @@ def _create_release(release: RenderedRelease, namespace: str, repository: Reposi
         "targetNamespace": namespace,
         "storageNamespace": namespace,
         "chart": {"spec": _create_chart(release, repository)},
-        # meshkit federate waits for the pods. A rollback by Flux would restart the installation.
-        "install": {"disableWait": True, "remediation": {"retries": 3}},
-        "upgrade": {"disableWait": True, "remediation": {"retries": 3}},
+        # meshkit federate waits for the pods.
+        "install": {"disableWait": True, "remediation": NO_REMEDIATION},
+        "upgrade": {"disableWait": True, "remediation": NO_REMEDIATION},
         "values": release.values,
     }
     return _create_manifest("helm.toolkit.fluxcd.io/v2", "HelmRelease", release.name, spec)

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from itertools import product
 from typing import Any
 
 import pytest
 import yaml
 
+from fakes import objects
 from fakes.federation import FakeFederation
-from meshkit.consul import config_entries, names
+from meshkit.consul import config_entries, names, pod_webhook
 from meshkit.consul.values import merge
 from meshkit.errors import UsageError
 from meshkit.federation.gitops import argocd, files, rendering
@@ -46,6 +48,10 @@ def with_values(one: RenderedDatacenter, values: dict[str, Any]) -> RenderedData
 
 def loaded(text: str) -> list[dict[str, Any]]:
     return list(yaml.safe_load_all(text))
+
+
+def read_values(application: dict[str, Any]) -> dict[str, Any]:
+    return dict(yaml.safe_load(application["spec"]["source"]["helm"]["values"]))
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -136,7 +142,7 @@ def test_argocd_uses_light_chart_from_repository(rendered: tuple[RenderedDatacen
     assert consul["metadata"] == {"name": "eks-consul", "namespace": "argocd"}
     source = consul["spec"]["source"]
     assert (source["repoURL"], source["path"]) == (REPOSITORY.url, "clouds/mesh/charts/consul")
-    assert source["helm"]["valuesObject"]["global"]["datacenter"] == "eks"
+    assert read_values(consul)["global"]["datacenter"] == "eks"
     assert probe["spec"]["source"]["helm"]["releaseName"] == "mesh-probe"
     assert consul["spec"]["destination"] == {"name": "eks", "namespace": "consul"}
 
@@ -159,14 +165,42 @@ def test_argocd_value_is_set_for_official_chart_only(
         of_official[0].releases,
         strict=True,
     ):
-        given = application["spec"]["source"]["helm"]["valuesObject"]
+        given = read_values(application)
         told = given.get("global", {}).pop("argocd", None)
         assert (given, told) == (release.values, {"enabled": True} if release.name == "consul" else None)
     theirs = {"global": {"argocd": {"enabled": False}}}
     (application, _) = argocd.create_applications(with_values(of_official[0], theirs), REPOSITORY)
-    assert application["spec"]["source"]["helm"]["valuesObject"]["global"]["argocd"] == {"enabled": False}
+    assert read_values(application)["global"]["argocd"] == {"enabled": False}
     for application in argocd.create_applications(rendering.render_datacenters(mesh.context(), {})[0], REPOSITORY):
-        assert "argocd" not in application["spec"]["source"]["helm"]["valuesObject"].get("global", {})
+        assert "argocd" not in read_values(application).get("global", {})
+
+
+def test_argocd_keeps_null_values_when_application_is_patched(of_official: tuple[RenderedDatacenter, ...]) -> None:
+    consul, _ = loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    assert read_values(objects.merge_patch({}, consul))["meshGateway"]["resources"]["limits"] == {"cpu": None}
+
+
+def test_argocd_ignores_selectors_that_aks_adds(of_official: tuple[RenderedDatacenter, ...]) -> None:
+    consul, _ = loaded(files.render_files(of_official, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    ignored = {one["kind"]: " ".join(one["jqPathExpressions"]) for one in consul["spec"]["ignoreDifferences"]}
+    for kind, key in product(("Mutating", "Validating"), ("control-plane", "kubernetes.azure.com/managedby")):
+        assert f'matchExpressions[]? | select(.key == "{key}")' in ignored[f"{kind}WebhookConfiguration"]
+
+
+def test_all_forms_keep_conditions_of_pod_webhook(of_official: tuple[RenderedDatacenter, ...]) -> None:
+    policy = pod_webhook.create_failure_policy({})
+    changed = [with_values(of_official[0], {"connectInject": {"failurePolicy": policy}})]
+    application, _ = loaded(files.render_files(changed, "argocd", REPOSITORY)["aks/argocd.yaml"])
+    *_, release, _ = loaded(files.render_files(changed, "flux", REPOSITORY)["aks/flux.yaml"])
+    (terraform,) = loaded(files.render_files(changed, "terraform", REPOSITORY)["aks/consul.values.yaml"])
+    for found in (read_values(application), release["spec"]["values"], terraform):
+        assert found["connectInject"]["failurePolicy"] == policy
+
+
+def test_flux_never_rolls_back_or_uninstalls(of_official: tuple[RenderedDatacenter, ...]) -> None:
+    *_, consul, probe = loaded(files.render_files(of_official, "flux", REPOSITORY)["aks/flux.yaml"])
+    for release, action in product((consul, probe), ("install", "upgrade")):
+        assert release["spec"][action]["remediation"] == {"retries": 0, "remediateLastFailure": False}
 
 
 def test_flux_sources_precede_releases(of_official: tuple[RenderedDatacenter, ...]) -> None:
