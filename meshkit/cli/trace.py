@@ -47,7 +47,7 @@ def trace(
 
     The command sends a tagged request from the source's pod to the destination, and inspects the clusters, proxies and
     gateways on the path. It reports the first broken hop with the evidence and a fix, and lists everything
-    that could not be checked.
+    that could not be checked. With --verbose, it also lists its measurements.
 
     The exit code is 1 if the path is broken or could not be tested, and 3 if a cluster is unreachable. Warnings don't
     change the exit code.
@@ -86,4 +86,4 @@ def _print(diagnosis: Diagnosis, output: str) -> None:
     elif output == "html":
         typer.echo(as_html(diagnosis))
     else:
-        console.print_text(report.as_text(diagnosis))
+        console.print_text(report.as_text(diagnosis, verbose=console.settings.verbose))

@@ -27,9 +27,12 @@ VERDICTS = {
 }
 
 
-def as_text(diagnosis: Diagnosis) -> str:
-    """Return a diagnosis as text: a line for each hop, the verdict, and the cause with its fix."""
-    return "\n".join(_lines(diagnosis))
+def as_text(diagnosis: Diagnosis, *, verbose: bool = False) -> str:
+    """Return a diagnosis as text: a line for each hop, the verdict, and the cause with its fix.
+
+    Observations are included with ``verbose``, or if no cause explains a failure.
+    """
+    return "\n".join(_lines(diagnosis, verbose=verbose))
 
 
 def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
@@ -61,7 +64,7 @@ def finding_as_json(found: Finding | Issue) -> dict[str, Any]:
     }
 
 
-def _lines(diagnosis: Diagnosis) -> Iterator[str]:
+def _lines(diagnosis: Diagnosis, *, verbose: bool) -> Iterator[str]:
     yield diagnosis.route
     width = max(len(hop.hop) for hop in diagnosis.hops)
     yield from (_hop(hop, width) for hop in diagnosis.hops)
@@ -76,7 +79,7 @@ def _lines(diagnosis: Diagnosis) -> Iterator[str]:
         for finding in diagnosis.other_findings:
             yield f"  {finding.code}: {finding.text}"
             yield f"    fix: {finding.fix}"
-    if diagnosis.cause is None:
+    if verbose or diagnosis.verdict == "unknown":
         yield "observations:"
         yield from (f"  {line}" for line in diagnosis.observations)
     if diagnosis.unavailable:

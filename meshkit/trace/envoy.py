@@ -50,7 +50,14 @@ class AdminData:
 
 def has_envoy(pod: Document) -> bool:
     """Return whether a pod has a container that runs Envoy."""
-    return any(container["name"] in CONTAINERS for container in pod.get("spec", {}).get("containers", ()))
+    return any(name in CONTAINERS for name in list_containers(pod))
+
+
+def list_containers(pod: Document) -> tuple[str, ...]:
+    """Return the names of a pod's containers and native sidecars, which are init containers that keep running."""
+    spec = pod.get("spec", {})
+    native = (each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always")
+    return tuple(str(each["name"]) for each in (*spec.get("containers", ()), *native))
 
 
 def parse_document(text: str) -> Document:

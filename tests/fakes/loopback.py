@@ -62,5 +62,5 @@ class FileContent:
     def lines(self, until: float, stopped: Callable[[], bool]) -> Iterator[bytes]:
         del until, stopped
         if self._lines is None:
-            raise MeshkitError("cat: not found", scope=self._context)
+            raise MeshkitError('exec: "cat": executable file not found in $PATH', scope=self._context)
         return iter([line.encode() for line in self._lines])

@@ -40,6 +40,14 @@ def test_as_text_matches_golden_file(golden: Golden, name: str) -> None:
     golden(f"trace-{name}.txt", trace.as_text(DIAGNOSES[name]()) + "\n")
 
 
+def test_healthy_trace_shows_observations_only_with_verbose() -> None:
+    diagnosis = diagnose(healthy())
+
+    assert "observations" not in trace.as_text(diagnosis)
+    assert all(line in trace.as_text(diagnosis, verbose=True) for line in diagnosis.observations)
+    assert trace.as_json(diagnosis)["observations"] == list(diagnosis.observations) != []
+
+
 def test_as_text_marks_broken_hop() -> None:
     lines = trace.as_text(broken()).splitlines()
 

@@ -92,11 +92,10 @@ def test_transparent_sidecar_needs_upstreams_only_for_other_datacenters(datacent
 
 
 @pytest.mark.parametrize("forwards", [False, None])
-def test_unresolved_consul_names_are_a_note_if_dns_is_not_configured(forwards: bool | None) -> None:  # noqa: FBT001 - a column of the table
+def test_unresolved_consul_names_are_no_finding_if_dns_is_not_configured(forwards: bool | None) -> None:  # noqa: FBT001 - a column of the table
     found = diagnose(changes.dns("name_not_found", forwards=forwards)(healthy()))
 
-    assert (found.verdict, found.cause) == ("healthy", None)
-    assert [(finding.code, finding.severity) for finding in found.other_findings] == [("dns_not_forwarded", "note")]
+    assert (found.verdict, found.cause, found.other_findings) == ("healthy", None, ())
 
 
 def test_unanswered_consul_name_is_not_a_dead_dns_server() -> None:

@@ -113,7 +113,8 @@ def _list_images(pods: Sequence[Manifest]) -> Iterator[str]:
 def _list_logs(pods: Sequence[Manifest]) -> Iterator[ContainerLog]:
     for pod in pods:
         name, spec, status = pod["metadata"]["name"], pod.get("spec", {}), pod.get("status", {})
-        restarted = {s["name"] for s in status.get("containerStatuses", ()) if s.get("restartCount")}
+        states = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
+        restarted = {state["name"] for state in states if state.get("restartCount")}
         for container in (*spec.get("initContainers", ()), *spec.get("containers", ())):
             yield ContainerLog(name, container["name"], previous=False)
             if container["name"] in restarted:

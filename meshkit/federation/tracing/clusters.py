@@ -15,9 +15,13 @@ from meshkit.federation.install.pods import find_unready_containers
 from meshkit.kubernetes import get_condition, is_ready, secret_text
 from meshkit.model import Datacenter
 from meshkit.pki import inspect
+from meshkit.trace import envoy
 from meshkit.trace.evidence import PathEnd, Pod
 
 READ_SOCKETS = ("cat", "/proc/net/tcp", "/proc/net/tcp6")
+NO_PROGRAM = ("executable file not found", "executable file `cat` not found")
+"""The errors of runc and crun for images without ``cat``, such as the distroless image of consul-dataplane."""
+
 LISTEN, SYN_RECEIVED = "0A", "03"
 """Socket states in /proc/net/tcp, from include/net/tcp_states.h in the Linux kernel."""
 
@@ -90,7 +94,7 @@ def parse_pod(found: Manifest) -> Pod:
             *([f"not scheduled: {scheduled.get('message', '')}"] if scheduled.get("status") == "False" else ()),
             *(f"{container}: {reason}" for container, reason in find_unready_containers(found)),
         ),
-        tuple(str(container["name"]) for container in found.get("spec", {}).get("containers", ())),
+        envoy.list_containers(found),
     )
 
 
@@ -118,6 +122,8 @@ def read_sockets(kube: Kube, pod: Pod) -> tuple[frozenset[tuple[str, int]], int]
             lines = []
         if lines:
             return parse_sockets(lines)
+    if any(words in failure.text for words in NO_PROGRAM):
+        raise MeshkitError(f"no container of pod {pod.name} has the program cat") from failure
     raise failure
 
 

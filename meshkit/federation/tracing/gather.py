@@ -260,7 +260,10 @@ class Trace:
         kube, ready = self.context.kube[side.datacenter], [pod for pod in side.gateway_pods if pod.ready]
         if not ready:
             raise MeshkitError("no mesh gateway is ready", scope=side.datacenter)
-        return sum(clusters.read_sockets(kube, pod)[1] for pod in ready) >= MIN_HALF_OPEN
+        try:
+            return sum(clusters.read_sockets(kube, pod)[1] for pod in ready) >= MIN_HALF_OPEN
+        except MeshkitError as error:
+            raise MeshkitError(f"can't tell in which direction packets are lost: {error.message}") from error
 
     def _add_request_data(self, side: PathEnd, sent: RequestProgress, name: str) -> PathEnd:
         """Add the pod, the sidecar and the gateways. Of several replicas, the one that got the request comes first."""

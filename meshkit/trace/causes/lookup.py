@@ -117,14 +117,13 @@ def _describe_target(target: ChainTarget) -> str:
 
 
 def _detect_dns_not_forwarded(evidence: Evidence) -> Iterator[Detection]:
-    """Report failed lookups of .consul names.
-
-    The severity is only a note unless the source or the cluster's DNS uses such names.
-    """
+    """Report failed lookups of .consul names if the source uses such names or the cluster's DNS forwards them."""
     found, here = evidence.measurements.get(measurement_keys.DNS), evidence.source
     if found is None or found.reason not in NOT_RESOLVED or _is_dns_silent(evidence):
         return
-    severity: Severity | None = "error" if evidence.by_name else "warning" if here.dns_forwards else None
+    if not (evidence.by_name or here.dns_forwards):
+        return
+    severity: Severity | None = "error" if evidence.by_name else None
     text = f"DNS lookups of .consul names in {here.datacenter} fail: {found.reason}"
     if here.dns_forwards is not None:
         text += (
@@ -245,6 +244,6 @@ CAUSES = (
         "forwards the zone consul",
         "forward the zone consul to Consul: meshkit dns enable",
         _detect_dns_not_forwarded,
-        severity="note",
+        severity="warning",
     ),
 )

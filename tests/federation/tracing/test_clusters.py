@@ -8,6 +8,7 @@ from federation.tracing.conftest import Shop
 from meshkit.backends.base import Ref
 from meshkit.federation.tracing import clusters
 from meshkit.federation.tracing.clusters import parse_sockets
+from meshkit.trace.envoy import has_envoy
 
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid"
 
@@ -48,6 +49,16 @@ def test_parse_pod_returns_scheduling_error() -> None:
     found = {"metadata": {"name": "gateway", "namespace": "consul"}, "status": {"conditions": [condition]}}
 
     assert clusters.parse_pod(found).not_ready_reasons == ("not scheduled: 0/1 nodes are available",)
+
+
+def test_native_sidecar_is_a_container_of_its_pod() -> None:
+    first = [{"name": "consul-connect-inject-init"}, {"name": "consul-dataplane", "restartPolicy": "Always"}]
+    found = {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"containers": [{"name": "app"}]}}
+    native = found | {"spec": found["spec"] | {"initContainers": first}}
+    ended = found | {"spec": found["spec"] | {"initContainers": [{"name": "envoy"}]}}
+
+    assert clusters.parse_pod(native).containers == ("app", "consul-dataplane")
+    assert (has_envoy(native), has_envoy(ended)) == (True, False)
 
 
 def test_trace_ignores_gateway_pod_that_is_being_deleted(shop: Shop) -> None:

@@ -185,7 +185,7 @@ def test_sockets_are_unknown_in_pod_without_cat(shop: Shop) -> None:
 
     assert seen.destination.pod
     assert seen.destination.pod.listening is None
-    assert "cat: not found" in get_error(seen, gather.SOCKETS)
+    assert get_error(seen, gather.SOCKETS) == "no container of pod backend has the program cat"
 
 
 def test_verdict_is_unknown_without_permission_for_port_forwards(shop: Shop) -> None:
