@@ -124,6 +124,10 @@ class UnreachableError(MeshkitError):
     code = "server_unreachable"
 
 
+class NoResponseError(UnreachableError):
+    """A pod accepted a connection and closed it without a response. Envoy does this if the mesh denies a connection."""
+
+
 class DeadlineError(MeshkitError):
     """A condition was not met before its deadline."""
 

@@ -12,7 +12,7 @@ from clusters import Lab
 from contracts.kube import KubeContract
 from meshkit.backends.base import Ref
 from meshkit.backends.kube import KubeClient
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError
+from meshkit.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
 
 pytestmark = pytest.mark.lab
 
@@ -73,9 +73,18 @@ def test_loopback_requests(kube: KubeClient) -> None:
 
 
 def test_pod_get_returns_status(kube: KubeClient) -> None:
-    # For a closed port, the API server returns 503.
-    assert kube.pod_get(dns_pod(kube), "kube-system", 8080, "/health") == (200, "OK")
-    assert kube.pod_get(dns_pod(kube), "kube-system", 9999)[0] == 503
+    pod = dns_pod(kube)
+    assert kube.pod_get(pod, "kube-system", 8080, "/health") == (200, "OK")
+    assert kube.pod_get(pod, "kube-system", 8080, "/missing")[0] == 404
+
+
+def test_pod_get_distinguishes_closed_port_from_closed_connection(kube: KubeClient) -> None:
+    pod = dns_pod(kube)
+    with pytest.raises(UnreachableError, match="can't reach port 9999") as caught:
+        kube.pod_get(pod, "kube-system", 9999)
+    assert "connection refused" in caught.value.detail
+    with pytest.raises(NoResponseError):  # CoreDNS closes connections that don't contain a DNS query
+        kube.pod_get(pod, "kube-system", 53)
 
 
 def test_logs_returns_last_lines(kube: KubeClient) -> None:

@@ -1,23 +1,22 @@
-"""Run a real Prometheus that scrapes the agents through the API servers and evaluates the chart's rules."""
+"""Run a real Prometheus that scrapes the agents through port forwards and evaluates the chart's rules."""
 
 from __future__ import annotations
 
-import base64
 import json
 import socket
 import subprocess
 import urllib.request
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 import yaml
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh
 
+from meshkit.backends.kube import KubeClient
 from meshkit.consul.names import AGENT_PORT, PROBE_SELECTOR
 from meshkit.lab.waiting import wait_until
 
@@ -59,10 +58,17 @@ def prometheus(mesh: Mesh, rules: dict[str, Any], folder: Path) -> Iterator[Prom
 
     If Prometheus doesn't start, the error contains its log.
     """
+    with ExitStack() as stack:
+        targets = [stack.enter_context(_scrape(mesh, name)) for name in mesh.names]
+        yield stack.enter_context(_run(targets, rules, folder))
+
+
+@contextmanager
+def _run(targets: list[dict[str, Any]], rules: dict[str, Any], folder: Path) -> Iterator[Prometheus]:
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["rules.yaml"],
-        "scrape_configs": [_scrape(mesh, name, folder) for name in mesh.names],
+        "scrape_configs": targets,
     }
     (folder / "rules.yaml").write_text(yaml.safe_dump(rules))
     (folder / "prometheus.yaml").write_text(yaml.safe_dump(config))
@@ -92,30 +98,10 @@ def _ready(url: str) -> bool:
         return False
 
 
-def _scrape(mesh: Mesh, name: str, folder: Path) -> dict[str, Any]:
-    """Return the scrape configuration for a cluster's agent, through the API server's pod proxy."""
-    cluster, user = _access(mesh.lab, name)
-    files = {"ca": cluster["certificate-authority-data"]}
-    files |= {"cert": user["client-certificate-data"], "key": user["client-key-data"]}
-    for kind, content in files.items():
-        path = folder / f"{name}.{kind}"
-        path.touch(mode=0o600)
-        path.write_bytes(base64.b64decode(content))
-    pods = mesh.lab.get(name, "-n", NAMESPACE, "pods", "-l", PROBE_SELECTOR)["items"]
-    pod = pods[0]["metadata"]["name"]
-    return {
-        "job_name": name,
-        "scheme": "https",
-        "metrics_path": f"/api/v1/namespaces/{NAMESPACE}/pods/{pod}:{AGENT_PORT}/proxy/metrics",
-        "tls_config": {f"{kind}_file": str(folder / f"{name}.{kind}") for kind in files},
-        "static_configs": [{"targets": [urlsplit(cluster["server"]).netloc]}],
-    }
-
-
-def _access(lab: Lab, name: str) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the cluster and the user of a context."""
-    config = yaml.safe_load(lab.kubeconfig.read_text())
-    (context,) = (entry["context"] for entry in config["contexts"] if entry["name"] == name)
-    (cluster,) = (entry["cluster"] for entry in config["clusters"] if entry["name"] == context["cluster"])
-    (user,) = (entry["user"] for entry in config["users"] if entry["name"] == context["user"])
-    return cluster, user
+@contextmanager
+def _scrape(mesh: Mesh, name: str) -> Iterator[dict[str, Any]]:
+    """Forward a local port to a cluster's agent, and yield the scrape configuration for this port."""
+    kube = KubeClient(name, str(mesh.lab.kubeconfig))
+    pod = kube.list_metadata("Pod", NAMESPACE, selector=PROBE_SELECTOR)[0]["name"]
+    with kube.forward(pod, NAMESPACE, AGENT_PORT) as port:
+        yield {"job_name": name, "static_configs": [{"targets": [f"127.0.0.1:{port}"]}]}

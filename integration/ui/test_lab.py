@@ -13,8 +13,10 @@ from typing import Any
 
 import pytest
 from browser import Browser
-from federation.mesh import NAMESPACE, Mesh, wait_for
+from federation.mesh import PROBE, REQUEST, Mesh, wait_for
 from ui.page import is_down, show, until
+
+from meshkit.consul.names import AGENT_PORT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -46,8 +48,7 @@ def address(mesh: Mesh) -> Iterator[str]:
 
 def read_recent(mesh: Mesh, context: str) -> list[Any]:
     """Return the last results of a cluster's agent."""
-    path = f"/api/v1/namespaces/{NAMESPACE}/services/mesh-probe:agent/proxy/recent"
-    return list(json.loads(mesh.lab.kubectl(context, "get", "--raw", path))["rows"])
+    return list(json.loads(mesh.execute(context, PROBE, *REQUEST, f"http://127.0.0.1:{AGENT_PORT}/recent"))["rows"])
 
 
 def read_overview(address: str) -> dict[str, Any]:

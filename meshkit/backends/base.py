@@ -121,7 +121,11 @@ class Kube(Protocol):
         """
 
     def pod_get(self, pod: str, namespace: str, port: int, path: str = "/") -> tuple[int, str]:
-        """Send an HTTP GET to a pod through the API server. Return the status and the body."""
+        """Send an HTTP GET to a pod through a port forward. Return the status and the body.
+
+        Raise NoResponseError if the pod closes the connection without a response. Raise UnreachableError if the pod
+        can't be reached, doesn't listen on the port on its loopback interface, or doesn't respond in time.
+        """
 
     def exec(
         self, pod: str, namespace: str, container: str, command: Sequence[str]

@@ -1,7 +1,7 @@
 """Forward local ports to pods, like ``kubectl port-forward``.
 
 The port forward of the official client has no timeouts and fails on reset connections. The API server's pod proxy
-does not verify the pod's certificate, so it is not safe for Consul's management token.
+is no alternative: firewalls and NetworkPolicies block it on managed clusters, and it doesn't verify certificates.
 https://github.com/kubernetes/kubernetes/blob/v1.34.4/pkg/kubelet/cri/streaming/portforward/websocket.go
 """
 
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import re
 import selectors
 import socket
+import ssl
 import threading
 from collections.abc import Iterator, Sequence
 from time import monotonic
@@ -18,10 +20,10 @@ from typing import Any
 
 import websocket
 
-from meshkit.backends import channel
+from meshkit.backends import channel, kube_errors
 from meshkit.backends.base import Reply
 from meshkit.backends.channel import PodChannel
-from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.errors import MeshkitError, NoResponseError, UnreachableError
 
 CHUNK = 64 * 1024
 PROTOCOLS = ("v4.channel.k8s.io",)
@@ -32,6 +34,9 @@ OPEN_S, GET_S = 3.0, 5.0
 """Timeouts in seconds. OPEN_S limits each step of opening a port forward, and GET_S limits each response."""
 
 MAX_REPLY_LENGTH = 16384
+
+CLOSED_BY_POD = re.compile(r"reset by peer|broken pipe", re.IGNORECASE)
+"""A pattern for the container runtime's errors about a connection that the pod accepted and then closed."""
 
 
 class Forward:
@@ -66,11 +71,25 @@ class Forward:
     @contextlib.contextmanager
     def connection(self, timeout_s: float) -> Iterator[socket.socket]:
         """Open one connection to the pod without a local port. Raise MeshkitError if that fails."""
-        tunnel = _Tunnel(self._channel.connect(PROTOCOLS, timeout_s))
-        ours, theirs = socket.socketpair()
-        threading.Thread(target=_join, args=(theirs, tunnel), name="port forward connection", daemon=True).start()
-        with ours:
-            yield ours
+        with _connect(_Tunnel(self._channel.connect(PROTOCOLS, timeout_s))) as connection:
+            yield connection
+
+    def get(self, where: str, path: str) -> tuple[int, str]:
+        """Send one HTTP GET as ``Kube.pod_get`` describes. ``where`` names the port and the pod in errors."""
+        tunnel, scope = _Tunnel(self._channel.connect(PROTOCOLS)), self._channel.context
+        hint = kube_errors.CHECK_POD.format(scope)
+        with _connect(tunnel) as connection:
+            try:
+                return _request(_create_client(connection, kube_errors.READ_S), path)
+            except TimeoutError as error:
+                text = f"{where} did not respond within {kube_errors.READ_S:g} s"
+                raise UnreachableError(text, hint=hint, scope=scope) from error
+            except (OSError, http.client.HTTPException) as error:
+                if tunnel.failure:
+                    raise UnreachableError(f"can't reach {where}", hint, tunnel.failure, scope=scope) from error
+                if isinstance(error, ConnectionError):
+                    raise NoResponseError(f"{where} closed the connection without a response", scope=scope) from error
+                raise _create_response_error(scope, where, error) from error
 
     def _accept(self) -> None:
         listener = self._listener
@@ -99,11 +118,15 @@ class Forward:
 
 
 class _Tunnel:
-    """A WebSocket with a data channel and an error channel. Closing it ends both directions."""
+    """A WebSocket with a data channel and an error channel. Closing it ends both directions.
+
+    ``failure`` is why the tunnel ended, or an empty string if the pod closed the connection.
+    """
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._opened: set[int] = set()
+        self.failure = ""
 
     def fileno(self) -> int:
         return int(self._connection.sock.fileno())
@@ -117,23 +140,40 @@ class _Tunnel:
 
         Return an empty value for a frame without data.
         """
-        opcode, frame = self._connection.recv_data_frame(control_frame=True)
+        try:
+            opcode, frame = self._connection.recv_data_frame(control_frame=True)
+        except channel.FAILURES as error:
+            self.failure = f"lost the connection to the API server ({type(error).__name__})"
+            return None
         if opcode == websocket.ABNF.OPCODE_CLOSE:
             return None
         if opcode != websocket.ABNF.OPCODE_BINARY or not frame.data:
             return b""
-        channel, payload = frame.data[0], bytes(frame.data[1:])
-        if channel not in self._opened:  # the first frame has the port number
-            self._opened.add(channel)
+        number, payload = frame.data[0], bytes(frame.data[1:])
+        if number not in self._opened:  # the first frame has the port number
+            self._opened.add(number)
             return b""
-        return payload if channel == DATA else None
+        if number == DATA:
+            return payload
+        message = payload.decode(errors="replace")
+        self.failure = "" if CLOSED_BY_POD.search(message) else message
+        return None
 
     def write(self, payload: bytes) -> None:
-        self._connection.send_binary(bytes((DATA,)) + payload)
+        # If the other side has closed the tunnel, the next read finds out why.
+        with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+            self._connection.send_binary(bytes((DATA,)) + payload)
 
     def close(self) -> None:
         """Close the connection without waiting for the closing handshake."""
         self._connection.shutdown()
+
+
+def _connect(tunnel: _Tunnel) -> socket.socket:
+    """Return a socket that is connected to the pod. Closing the socket closes the tunnel."""
+    ours, theirs = socket.socketpair()
+    threading.Thread(target=_join, args=(theirs, tunnel), name="port forward connection", daemon=True).start()
+    return ours
 
 
 def _join(local: socket.socket, tunnel: _Tunnel) -> None:
@@ -172,21 +212,34 @@ def get_from(scope: str, where: str, connection: socket.socket, paths: Sequence[
 
     Envoy's admin API listens on loopback only, and its image may have no HTTP client to run with exec.
     """
-    connection.settimeout(GET_S)
-    client = http.client.HTTPConnection(HOST)
-    client.sock, client.auto_open = connection, 0
+    client = _create_client(connection, GET_S)
     try:
         return [_body(client, path) for path in paths]
     except (OSError, http.client.HTTPException) as error:
-        raise UnreachableError(f"no valid response from {where}", detail=type(error).__name__, scope=scope) from error
+        raise _create_response_error(scope, where, error) from error
 
 
-def _body(connection: http.client.HTTPConnection, path: str) -> str:
-    connection.request("GET", path)
-    response = connection.getresponse()
-    body = response.read().decode(errors="replace")
-    if response.status != http.client.OK:
-        raise http.client.HTTPException(f"{path}: status {response.status}")
+def _create_response_error(scope: str, where: str, error: Exception) -> UnreachableError:
+    return UnreachableError(f"no valid response from {where}", detail=type(error).__name__, scope=scope)
+
+
+def _create_client(connection: socket.socket, timeout_s: float) -> http.client.HTTPConnection:
+    connection.settimeout(timeout_s)
+    client = http.client.HTTPConnection(HOST)
+    client.sock, client.auto_open = connection, 0
+    return client
+
+
+def _request(client: http.client.HTTPConnection, path: str) -> tuple[int, str]:
+    client.request("GET", path)
+    with client.getresponse() as response:
+        return response.status, response.read().decode(errors="replace")
+
+
+def _body(client: http.client.HTTPConnection, path: str) -> str:
+    status, body = _request(client, path)
+    if status != http.client.OK:
+        raise http.client.HTTPException(f"{path}: status {status}")
     return body
 
 

@@ -36,7 +36,6 @@ API servers return 429 when they are overloaded or have a new CRD.
 
 OK_BELOW = 300
 TIMEOUT = urllib3.Timeout(connect=kube_errors.CONNECT_S, read=kube_errors.READ_S)
-REFUSALS = frozenset({kube_errors.UNAUTHORIZED, kube_errors.FORBIDDEN, kube_errors.NOT_FOUND})
 
 METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
@@ -160,12 +159,7 @@ class KubeClient:
             raise kube_errors.create_transport_error(self._context, self._configuration.host, error) from error
 
     def pod_get(self, pod: str, namespace: str, port: int, path: str = "/") -> tuple[int, str]:
-        url = build_path("Pod", namespace, f"{pod}:{port}", "proxy") + path
-        response = self._request("GET", url)
-        # These come from the API server. A 503 may come from the pod too, so callers handle it.
-        if response.status in REFUSALS and b'"kind":"Status"' in response.data:
-            raise self._status_error(response, f"GET {url}")
-        return response.status, response.data.decode(errors="replace")
+        return self.forward(pod, namespace, port).get(f"port {port} of pod {pod}", path)
 
     def exec(
         self, pod: str, namespace: str, container: str, command: Sequence[str]

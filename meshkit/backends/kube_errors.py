@@ -15,8 +15,8 @@ from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFound
 
 CONNECT_S, READ_S = 5.0, 15.0
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND, CONFLICT, SERVER_ERROR = 401, 403, 404, 409, 500
-TOO_MANY = 429
-TEMPORARY = frozenset({TOO_MANY, 502, 503, 504})
+TOO_MANY, UNAVAILABLE = 429, 503
+TEMPORARY = frozenset({TOO_MANY, 502, UNAVAILABLE, 504})
 LOG_IN = "log in again, then check access: kubectl --context {} get namespaces"
 CHECK_POD = "check that the pod still exists: kubectl --context {} get pods -A"
 CHECK_SERVER = "check the server address in the kubeconfig: kubectl config view"
@@ -83,7 +83,9 @@ def create_channel_error(context: str, pod: str, client_certificate: str | None,
     """Return the error for a WebSocket to a pod that could not be opened."""
     if isinstance(error, WebSocketBadStatusException):
         request = f"the connection to pod {pod}"
-        return create_status_error(context, error.status_code, error.resp_body or b"", request, client_certificate)
+        # API servers return 500 if they can't reach the kubelet, and kubelets do if the pod is not running.
+        status = UNAVAILABLE if error.status_code == SERVER_ERROR else error.status_code
+        return create_status_error(context, status, error.resp_body or b"", request, client_certificate)
     text = f"can't connect to pod {pod} ({type(error).__name__})"
     return UnreachableError(text, hint=CHECK_POD.format(context), scope=context)
 

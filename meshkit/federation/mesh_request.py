@@ -1,4 +1,4 @@
-"""Send a request through the mesh between the probes of two datacenters, using the API server's pod proxy."""
+"""Send a request through the mesh between the probes of two datacenters, using a port forward."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from http import HTTPStatus
 from meshkit.backends.base import Manifest
 from meshkit.consul.names import AGENT_CONTAINER, PROBE_SELECTOR, probe_service
 from meshkit.consul.values import upstream_ports
-from meshkit.errors import UnreachableError
+from meshkit.errors import NoResponseError, UnreachableError
 from meshkit.federation.context import Context
 from meshkit.kubernetes import is_ready_without
 from meshkit.model import Datacenter
@@ -34,14 +34,18 @@ def find_difference(context: Context, pair: Pair, *, passes: bool) -> str:
 def send(context: Context, pair: Pair) -> dict[str, str]:
     """Send a request through the mesh, and return the responding ``service`` and ``datacenter``.
 
-    Return an empty mapping if the request fails.
+    Return an empty mapping if the mesh denies or fails the request. Raise UnreachableError if the source's probe can't
+    be reached, because that shows nothing about the mesh.
     """
     source, target = pair
     pod = _find_probe_pod(context, source)
     # After a datacenter has left, the ports change as soon as the probe is updated.
     ports = json.loads(pod["metadata"].get("annotations", {}).get(PORTS_ANNOTATION, "{}"))
     port = ports.get(target.name) or upstream_ports(context.federation, source)[target]
-    status, body = context.kube[source.name].pod_get(pod["metadata"]["name"], source.namespace, port)
+    try:
+        status, body = context.kube[source.name].pod_get(pod["metadata"]["name"], source.namespace, port)
+    except NoResponseError:
+        return {}
     if status != HTTPStatus.OK:
         return {}
     try:

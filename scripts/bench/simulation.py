@@ -30,7 +30,7 @@ from meshkit.backends.base import Manifest
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.kube_paths import build_path
 from meshkit.config.build import from_arguments
-from meshkit.consul.names import GATEWAY, PROBE_RELEASE, SERVERS, probe_service
+from meshkit.consul.names import AGENT_PORT, GATEWAY, PROBE_RELEASE, SERVERS, probe_service
 from meshkit.events import ignore
 from meshkit.federation.context import Context
 from meshkit.federation.install import manifests, releases
@@ -184,7 +184,7 @@ class ApiServer(JsonHandler):
     disable_nagle_algorithm = True  # it would add 40 ms
 
     def do_GET(self) -> None:
-        """Return an object or a list, or forward to Consul."""
+        """Return an object or a list, or forward to a pod."""
         if self.path == "/calls":
             self.send_json(self.server.calls)
             return
@@ -194,9 +194,7 @@ class ApiServer(JsonHandler):
         self.server.count(self.cluster)
         objects = self.server.world["clusters"][self.cluster]
         if path.endswith("/portforward"):
-            self._forward()
-        elif "/proxy/" in path:
-            self.send_json(self._answer_as_agent(path, query))
+            self._forward(int(query["ports"]))
         elif path == "/version":
             self.send_json({"gitVersion": "v1.34.4"})
         elif path in objects:
@@ -208,21 +206,8 @@ class ApiServer(JsonHandler):
             parts = path.removeprefix("/api/v1/").split("/")[3 if path.startswith("/apis/") else 0 :]
             self.send_json({"items": labeled} if len(parts) % 2 else None)  # [namespaces, NAMESPACE,] KIND
 
-    def _answer_as_agent(self, path: str, query: dict[str, str]) -> Any:
-        """Return the response of the cluster's mesh probe, which contains the last results or the results of a day."""
-        others, now = [name for name in self.server.world["addresses"] if name != self.cluster], time.time()
-        head = {"source": self.cluster, "now": now, "unhealthy": ""}
-        if path.endswith("/recent"):
-            rows = [
-                (name, probe_service(name), layer, now, 60, 0, 0, 0.0, "", 0.07) for name in others for layer in LAYERS
-            ]
-            return head | {"columns": COLUMNS, "rows": rows}
-        layer, begins = query["probe"], range(int(now - DAY_S), int(now), ROLL_UP_S)
-        series = [Series(self.cluster, name, probe_service(name), layer) for name in others]
-        return head | {"windows": [create_window(each, begin) for each in series for begin in begins]}
-
-    def _forward(self) -> None:
-        """Connect the WebSocket to a Consul server in this process."""
+    def _forward(self, port: int) -> None:
+        """Connect the WebSocket to an agent or a Consul server in this process."""
         accept = base64.b64encode(hashlib.sha1((self.headers["Sec-WebSocket-Key"] + WEBSOCKET).encode()).digest())  # noqa: S324
         self.send_response(101)
         protocol = self.headers["Sec-WebSocket-Protocol"]
@@ -233,7 +218,7 @@ class ApiServer(JsonHandler):
         for channel in (0, 1):
             self._send(bytes((channel, 0x35, 0x21)))
         ours, theirs = socket.socketpair()
-        threading.Thread(target=self._serve_consul, args=(theirs,), daemon=True).start()
+        threading.Thread(target=self._serve_pod, args=(theirs, port), daemon=True).start()
         threading.Thread(target=self._copy_answers, args=(ours,), daemon=True).start()
         with suppress(OSError):
             for payload in self._receive():
@@ -241,10 +226,13 @@ class ApiServer(JsonHandler):
         ours.close()
         self.close_connection = True
 
-    def _serve_consul(self, connection: socket.socket) -> None:
+    def _serve_pod(self, connection: socket.socket, port: int) -> None:
         with suppress(OSError):
-            secure = self.server.tls.wrap_socket(connection, server_side=True)
-            type("Consul", (ConsulServer,), {"cluster": self.cluster})(secure, ("", 0), self.server)
+            if port != AGENT_PORT:
+                connection = self.server.tls.wrap_socket(connection, server_side=True)
+            handler = Agent if port == AGENT_PORT else ConsulServer
+            with connection:
+                type("Pod", (handler,), {"cluster": self.cluster})(connection, ("", 0), self.server)
 
     def _copy_answers(self, connection: socket.socket) -> None:
         with suppress(OSError):
@@ -262,6 +250,29 @@ class ApiServer(JsonHandler):
             length = int.from_bytes(self.rfile.read(extended), "big") if extended else length
             mask = self.rfile.read(4)
             yield bytes(ABNF.mask(mask, self.rfile.read(length)))
+
+
+class Agent(JsonHandler):
+    """The agent of a mesh probe."""
+
+    def do_GET(self) -> None:
+        """Return a page of the agent."""
+        time.sleep(LATENCY_S)  # the port forward counts as the call
+        url = urlsplit(self.path)
+        self.send_json(self._answer(url.path, {name: values[0] for name, values in parse_qs(url.query).items()}))
+
+    def _answer(self, path: str, query: dict[str, str]) -> Any:
+        """Return the response of the cluster's mesh probe, which contains the last results or the results of a day."""
+        others, now = [name for name in self.server.world["addresses"] if name != self.cluster], time.time()
+        head = {"source": self.cluster, "now": now, "unhealthy": ""}
+        if path.endswith("/recent"):
+            rows = [
+                (name, probe_service(name), layer, now, 60, 0, 0, 0.0, "", 0.07) for name in others for layer in LAYERS
+            ]
+            return head | {"columns": COLUMNS, "rows": rows}
+        layer, begins = query["probe"], range(int(now - DAY_S), int(now), ROLL_UP_S)
+        series = [Series(self.cluster, name, probe_service(name), layer) for name in others]
+        return head | {"windows": [create_window(each, begin) for each in series for begin in begins]}
 
 
 class ConsulServer(JsonHandler):

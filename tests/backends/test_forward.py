@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import socket
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from websocket import ABNF
 
 from fakes.clock import FakeClock
 from fakes.servers import CertificateFiles, api_server, kubeconfig, pod_server, raw_server, status
-from meshkit.backends import channel, forward
+from meshkit.backends import channel, forward, kube_errors
 from meshkit.backends.base import Reply
 from meshkit.backends.kube import KubeClient
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError
+from meshkit.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
 
 PATH = "/api/v1/namespaces/consul/pods/pod/portforward"
+CLOSE = ABNF(1, 0, 0, 0, ABNF.OPCODE_CLOSE, 0, b"\x03\xe8").format()
+LARGE = "ä" * 3_000_000
 
 
 def closed(port: int) -> bool:
@@ -44,6 +48,16 @@ def send(kube: KubeClient) -> Reply:
 def get(kube: KubeClient) -> list[str]:
     """Request a page from the pod."""
     return list(kube.loopback_get("pod", "consul", 19000, ("/stats",)))
+
+
+def request(kube: KubeClient) -> tuple[int, str]:
+    """Request a page from the pod, with any status."""
+    return kube.pod_get("pod", "consul", 9100)
+
+
+def report(message: str) -> bytes:
+    """Return the frames with which a kubelet ends a port forward after an error."""
+    return bytes(ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, b"\1" + message.encode()).format() + CLOSE)
 
 
 def test_connection_closes_when_server_hangs(
@@ -82,12 +96,13 @@ def test_exit_closes_listener(tmp_path: Path, authority: CertificateFiles) -> No
         socket.create_connection(("127.0.0.1", port), timeout=10)
 
 
-@pytest.mark.parametrize("look", [send, get])
+@pytest.mark.parametrize("look", [send, get, request])
 @pytest.mark.parametrize(
     ("code", "message", "kind"),
     [
         pytest.param(403, "cannot create resource pods/portforward", ForbiddenError, id="no leave"),
         pytest.param(502, "error dialing backend: connection refused", UnreachableError, id="no kubelet"),
+        pytest.param(500, "error dialing backend: No agent available", UnreachableError, id="no tunnel"),
     ],
 )
 def test_refused_forward_raises_error(  # noqa: PLR0913, PLR0917 - a table
@@ -142,3 +157,56 @@ def test_loopback_get_uses_one_connection(tmp_path: Path, authority: Certificate
         assert client(tmp_path, url, authority).loopback_get("pod", "consul", 19000, ("/a", "/b")) == ["ok", "ok"]
 
     assert opened == [1]
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        pytest.param(b"Content-Length: 6000000\r\n\r\n%b", id="length"),
+        pytest.param(b"Transfer-Encoding: chunked\r\n\r\n5b8d80\r\n%b\r\n0\r\n\r\n", id="chunks"),
+        pytest.param(b"\r\n%b", id="until the end of the connection"),
+    ],
+)
+def test_pod_get_returns_status_and_large_body(tmp_path: Path, authority: CertificateFiles, rest: bytes) -> None:
+    page = b"HTTP/1.1 404 Not Found\r\n" + rest % LARGE.encode()
+    with pod_server(authority.issue("server"), lambda _: page, ending=CLOSE) as url:
+        status, body = request(client(tmp_path, url, authority))
+
+    assert (status, len(body), set(body)) == (404, len(LARGE), {"ä"})
+
+
+@pytest.mark.parametrize(
+    ("page", "ending", "kind", "says"),
+    [
+        pytest.param(b"", CLOSE, NoResponseError, "without a response", id="closed by the pod"),
+        pytest.param(b"", report("read: connection reset by peer"), NoResponseError, "without", id="reset by the pod"),
+        pytest.param(b"", report("connect: connection refused"), UnreachableError, "refused", id="closed port"),
+        pytest.param(b"", report("network namespace is closed"), UnreachableError, "namespace", id="stopped pod"),
+        pytest.param(b"", b"", UnreachableError, "lost the connection to the API server", id="lost API server"),
+        pytest.param(b"SSH-2.0\r\n", CLOSE, UnreachableError, "no valid response", id="other protocol"),
+        pytest.param(
+            b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nx", CLOSE, UnreachableError, "no valid", id="truncated body"
+        ),
+    ],
+)
+def test_pod_get_distinguishes_denied_request_from_unreachable_pod(  # noqa: PLR0913, PLR0917 - a table
+    tmp_path: Path, authority: CertificateFiles, page: bytes, ending: bytes, kind: type[MeshkitError], says: str
+) -> None:
+    with (
+        pod_server(authority.issue("server"), lambda _: page, ending=ending) as url,
+        pytest.raises(MeshkitError) as caught,
+    ):
+        request(client(tmp_path, url, authority))
+
+    assert type(caught.value) is kind
+    assert "port 9100 of pod pod" in caught.value.text
+    assert says in f"{caught.value.text} {caught.value.detail}"
+
+
+def test_pod_get_times_out(tmp_path: Path, authority: CertificateFiles, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kube_errors, "READ_S", 0.05)
+    released = threading.Event()
+    with pod_server(authority.issue("server"), lambda _: b"x" * released.wait(10)) as url:
+        with pytest.raises(UnreachableError, match=r"port 9100 of pod pod did not respond within 0\.05 s"):
+            request(client(tmp_path, url, authority))
+        released.set()

@@ -209,17 +209,6 @@ def test_can_returns_false_for_denied_permission(tmp_path: Path, authority: Cert
         assert client(tmp_path, url, authority).can(Permission("get", "secrets")) is False
 
 
-def test_404_from_pod_differs_from_404_from_api_server(tmp_path: Path, authority: CertificateFiles) -> None:
-    proxy = "/api/v1/namespaces/consul/pods/{}:80/proxy/"
-    answers = {proxy.format("here"): (404, "no such page")}
-    answers[proxy.format("gone")] = (404, '{"kind":"Status","message":"pods \\"gone\\" not found"}')
-    with api_server(authority.issue("server"), answers) as url:
-        kube = client(tmp_path, url, authority)
-        assert kube.pod_get("here", "consul", 80) == (404, "no such page")
-        with pytest.raises(NotFoundError, match="gone"):
-            kube.pod_get("gone", "consul", 80)
-
-
 LOG = "/api/v1/namespaces/consul/pods/one/log"
 
 

@@ -14,7 +14,7 @@ from fakes.clock import FakeClock
 from meshkit.errors import ForbiddenError, UnreachableError
 from meshkit.federation.state.lock import WRITES
 
-KUBECTL_VERBS = {"apply": ("patch", "create"), "forward": ("create",), "exec": ("create",), "pod_get": ("get",)}
+KUBECTL_VERBS = {"apply": ("patch", "create"), "forward": ("create",), "exec": ("create",)}
 
 
 @dataclass

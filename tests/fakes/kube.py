@@ -21,13 +21,15 @@ from fakes.objects import copied
 from fakes.workloads import Rollout
 from meshkit.backends.base import Execution, Manifest, Permission, Ref, Reply
 from meshkit.consul.names import CA
-from meshkit.errors import ConflictError, MeshkitError, NotFoundError
+from meshkit.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
 from meshkit.federation.install.gateway_replacement import DRAINING_LABEL
 from meshkit.federation.install.server_reload import READ_CA
 from meshkit.kubernetes import secret_text
 
 Key = tuple[str, str, str]
-Answer = Callable[[str, int, str], tuple[int, str]]
+Answer = Callable[[str, int, str], tuple[int, str] | None]
+"""A function that returns the response of a pod's port for a path, or None to close the connection."""
+
 Admission = Callable[[Manifest, Manifest | None], None]
 """A function that is called before each write with the new and the old object.
 
@@ -261,11 +263,14 @@ class FakeCluster:
         return "".join(f"2026-01-01T00:00:00Z {line}" for line in lines)
 
     def pod_get(self, pod: str, namespace: str, port: int, path: str = "/") -> tuple[int, str]:
-        self.faults.check("pod_get", "pods/proxy")
+        self.faults.check("forward", "pods/portforward")
         self._require_pod(pod, namespace)
+        where = f"port {port} of pod {pod}"
         if self.answer is None:
-            return 503, '{"kind":"Status","message":"error trying to reach service: connection refused"}'
-        return self.answer(pod, port, path)
+            raise UnreachableError(f"can't reach {where}", detail="connection refused", scope=self._context)
+        if (response := self.answer(pod, port, path)) is None:
+            raise NoResponseError(f"{where} closed the connection without a response", scope=self._context)
+        return response
 
     @contextmanager
     def exec(self, pod: str, namespace: str, container: str, command: Sequence[str]) -> Iterator[Execution]:

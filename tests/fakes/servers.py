@@ -24,6 +24,7 @@ from cryptography.x509.oid import NameOID
 from websocket import ABNF
 
 TOO_MANY = 429
+FRAME_BYTES = 32 * 1024
 REDIRECTS = range(300, 400)
 DAY = dt.timedelta(days=1)
 
@@ -144,12 +145,17 @@ def api_server(
 
 @contextmanager
 def pod_server(
-    certificate: tuple[Path, Path], answer: Callable[[bytes], bytes], *, opening: Callable[[], None] = lambda: None
+    certificate: tuple[Path, Path],
+    answer: Callable[[bytes], bytes],
+    *,
+    opening: Callable[[], None] = lambda: None,
+    ending: bytes | None = None,
 ) -> Iterator[str]:
     """Run an API server that forwards connections to a pod's port, and yield its URL.
 
     ``answer`` returns the response to each piece of data. An empty response closes the connection. ``opening`` is
-    called before the server accepts a port forward.
+    called before the server accepts a port forward. With ``ending``, the server sends these frames after the first
+    response and closes the connection.
     """
 
     class Handler(BaseHTTPRequestHandler):
@@ -165,7 +171,11 @@ def pod_server(
             for channel in (0, 1):
                 self._send(bytes((channel, 0x35, 0x21)))
             while (piece := self._received()) and (said := answer(piece[1:])):
-                self._send(b"\0" + said)
+                for begin in range(0, len(said), FRAME_BYTES):
+                    self._send(b"\0" + said[begin : begin + FRAME_BYTES])
+                if ending is not None:
+                    break
+            self.wfile.write(ending or b"")
             self.close_connection = True
 
         def _send(self, payload: bytes) -> None:

@@ -29,8 +29,6 @@ from meshkit.pki import inspect
 
 _INDEX = itertools.count(10)
 MANAGEMENT = "global-management"
-REFUSED = (503, '{"kind":"Status","status":"Failure","message":"error trying to reach service: EOF","code":503}')
-"""Response of the API server's proxy if Envoy closes the connection without an answer."""
 
 
 @dataclass
@@ -244,7 +242,7 @@ class FakeWan:
         """Return whether the official chart is installed. Its components don't use meshkit's tokens."""
         return bool(self.values(datacenter).get("connectInject", {}).get("enabled"))
 
-    def _answer(self, datacenter: str, pod: str, port: int, path: str) -> tuple[int, str]:
+    def _answer(self, datacenter: str, pod: str, port: int, path: str) -> tuple[int, str] | None:
         """Return the response to a request to a mesh probe's port.
 
         The mesh probe's upstream ports return the response of another datacenter's mesh probe, if the mesh allows the
@@ -259,15 +257,15 @@ class FakeWan:
             or not pod.startswith("mesh-probe")
             or not self._ready(datacenter, "Deployment", "mesh-probe")
         ):
-            return REFUSED
+            return None
         target, service = upstream["datacenter"], upstream["service"]
         if not self._mesh_path(datacenter, target) or not self._ready(target, "Deployment", "mesh-probe"):
-            return REFUSED
+            return None
         decided = find_matching_intention(
             intentions(list(self.store(target).entries.values())), values["service"], service
         )
         if decided is None or decided.action != "allow":
-            return REFUSED
+            return None
         return 200, json.dumps({"service": service, "datacenter": target})
 
     def _agent(self, datacenter: str, path: str) -> tuple[int, str]:

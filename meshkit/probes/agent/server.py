@@ -99,11 +99,26 @@ class RequestHandler(BaseHTTPRequestHandler):
         except ValueError as error:
             self.send_error(HTTPStatus.BAD_REQUEST, explain=str(error))
             return
+        self._send_page(page)
+
+    def _send_page(self, page: Page) -> None:
+        """Send a page, in chunks if the client supports them.
+
+        Without chunks, clients wait for the end of the connection, which containerd's port forwards delay by a second.
+        """
+        is_chunked = self.request_version == "HTTP/1.1"
+        if is_chunked:
+            self.protocol_version = self.request_version
         self.send_response(page.status)
         self.send_header("Content-Type", page.kind)
+        self.send_header("Connection", "close")
+        if is_chunked:
+            self.send_header("Transfer-Encoding", "chunked")
         self.end_headers()
-        for part in page.parts:
-            self.wfile.write(part)
+        for part in filter(None, page.parts):
+            self.wfile.write(b"%x\r\n%b\r\n" % (len(part), part) if is_chunked else part)
+        if is_chunked:
+            self.wfile.write(b"0\r\n\r\n")
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002, the name is http.server's
         """Disable the log of requests."""

@@ -46,6 +46,15 @@ def test_server_returns_status(port: int, request_: bytes, status: bytes) -> Non
     assert status in _ask(port, request_).split(b"\r\n")[0] + _ask(port, request_)[:300]
 
 
+@pytest.mark.parametrize(
+    ("version", "body"), [(b"1.1", b'e\r\n{"query": {}}\n\r\n0\r\n\r\n'), (b"1.0", b'{"query": {}}\n')]
+)
+def test_page_is_chunked_if_client_supports_it(port: int, version: bytes, body: bytes) -> None:
+    head, _, found = _ask(port, b"GET /hello HTTP/%b\r\n\r\n" % version).partition(b"\r\n\r\n")
+    assert head.startswith(b"HTTP/%b 200" % version)
+    assert found == body
+
+
 def test_silent_client_is_disconnected(port: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server.RequestHandler, "timeout", 0.1)
     assert _ask(port, b"GET /hello") == b""
