@@ -90,11 +90,20 @@ class Kube(Protocol):
     def get(self, ref: Ref) -> Manifest | None:
         """Return an object, or None if it does not exist."""
 
-    def list(self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "") -> Sequence[Manifest]:
-        """Return the objects that match a label and a field selector. Without ``namespace``, search all namespaces."""
+    def list(
+        self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "", only: Sequence[str] = ()
+    ) -> Sequence[Manifest]:
+        """Return the objects that match a label and a field selector. Without ``namespace``, search all namespaces.
 
-    def list_metadata(self, kind: str, namespace: str, *, selector: str = "") -> Sequence[Manifest]:
+        ``only`` names the fields to keep, such as ``spec.ports.port``. Set it for lists that grow with the cluster. If
+        all these fields are in ``metadata``, the API server sends nothing else.
+        """
+
+    def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
         """Return only the metadata of the objects that match a label selector."""
+
+    def validate(self, manifest: Manifest) -> None:
+        """Create an object with a server-side dry run, which stores nothing. Raise the errors of ``create``."""
 
     def create(self, manifest: Manifest) -> Manifest:
         """Create an object and return the result. Raise ConflictError if the object already exists."""
@@ -326,6 +335,12 @@ class Consul(Protocol):
 
     def token(self, secret: str) -> Manifest | None:
         """Return an ACL token as JSON, or None if this datacenter does not have the token."""
+
+    def authorize(self, secret: str, rights: Sequence[tuple[str, str, str]]) -> Sequence[bool]:
+        """Return whether a token has each right in this datacenter. Consul accepts up to 64 rights.
+
+        A right consists of a resource, a name and an access level, such as ``("service", "web", "read")``.
+        """
 
     def write_token(self, secret: str, accessor: str, body: Manifest) -> None:
         """Create or update an ACL token with the given secret and accessor ID."""

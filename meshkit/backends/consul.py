@@ -165,6 +165,11 @@ class ConsulClient:
         except (_UnknownTokenError, ForbiddenError, NotFoundError):
             return None
 
+    def authorize(self, secret: str, rights: Sequence[tuple[str, str, str]]) -> Sequence[bool]:
+        body = [{"Resource": resource, "Segment": name, "Access": access} for resource, name, access in rights]
+        found = self._request("post", "/v1/internal/acl/authorize", body=body, token=secret)
+        return [bool(entry["Allow"]) for entry in found]
+
     def write_token(self, secret: str, accessor: str, body: Manifest) -> None:
         known = self.token(secret)
         whole = {"SecretID": secret, "AccessorID": known["AccessorID"] if known else accessor, **body}
@@ -234,7 +239,7 @@ class ConsulClient:
         path: str,
         *,
         params: list[tuple[str, str]] | None = None,
-        body: Manifest | None = None,
+        body: Manifest | Sequence[Manifest] | None = None,
         token: str | None = None,
     ) -> Any:
         """Send a request that python-consul2 has no method for. Return the parsed JSON, or None for an empty body."""

@@ -19,7 +19,7 @@ from urllib.parse import urlencode
 
 import urllib3
 
-from meshkit.backends import forward, kube_errors, kubeconfig
+from meshkit.backends import forward, kube_errors, kube_lists, kubeconfig
 from meshkit.backends.base import Execution, Manifest, Permission, Ref, Reply
 from meshkit.backends.channel import PodChannel
 from meshkit.backends.exec import Exec
@@ -36,8 +36,6 @@ API servers return 429 when they are overloaded or have a new CRD.
 
 OK_BELOW = 300
 TIMEOUT = urllib3.Timeout(connect=kube_errors.CONNECT_S, read=kube_errors.READ_S)
-
-METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 HISTORY_LINES, HISTORY_BYTES, CHUNK_BYTES = 20_000, 2 << 20, 1 << 16
 """The maximum number of lines and bytes that ``history`` returns, and the number of bytes to read at a time.
@@ -92,16 +90,25 @@ class KubeClient:
         except NotFoundError:
             return None
 
-    def list(self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "") -> Sequence[Manifest]:
-        chosen = {"labelSelector": selector, "fieldSelector": fields}
-        query = {name: value for name, value in chosen.items() if value}
-        items: Sequence[Manifest] = self._json("GET", build_path(kind, namespace), query=query)["items"]
-        return items
+    def list(
+        self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "", only: Sequence[str] = ()
+    ) -> Sequence[Manifest]:
+        chosen = {name: value for name, value in (("labelSelector", selector), ("fieldSelector", fields)) if value}
 
-    def list_metadata(self, kind: str, namespace: str, *, selector: str = "") -> Sequence[Manifest]:
-        query = {"labelSelector": selector} if selector else {}
-        found = self._json("GET", build_path(kind, namespace), query=query, accept=METADATA)
-        return [item["metadata"] for item in found["items"] or ()]  # null if there are none
+        def read_page(query: dict[str, str], accept: str) -> Manifest:
+            page = self._json("GET", build_path(kind, namespace), query=chosen | query, accept=accept)
+            if "items" not in page:
+                raise kube_errors.create_response_error(self._context, self.server, b"the list has no items")
+            return page
+
+        return kube_lists.read_list(read_page, kind, only)
+
+    def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
+        return [item["metadata"] for item in self.list(kind, namespace, selector=selector, only=("metadata",))]
+
+    def validate(self, manifest: Manifest) -> None:
+        path = build_path(manifest["kind"], manifest["metadata"].get("namespace", ""))
+        self._json("POST", path, manifest, query={"fieldManager": FIELD_MANAGER, "dryRun": "All"})
 
     def create(self, manifest: Manifest) -> Manifest:
         path = build_path(manifest["kind"], manifest["metadata"].get("namespace", ""))
@@ -229,7 +236,8 @@ class KubeClient:
         # A repeated create returns a conflict, which callers handle.
         for tries_left in (1, 0):
             login = self._headers()
-            headers = login | {"Accept": accept} | ({"Content-Type": content_type} if payload else {})
+            headers = login | {"Accept": accept, "Accept-Encoding": "gzip"}
+            headers |= {"Content-Type": content_type} if payload else {}
             try:
                 response = self._pool.request(
                     method,

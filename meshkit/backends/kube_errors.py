@@ -15,7 +15,7 @@ from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFound
 
 CONNECT_S, READ_S = 5.0, 15.0
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND, CONFLICT, SERVER_ERROR = 401, 403, 404, 409, 500
-TOO_MANY, UNAVAILABLE = 429, 503
+GONE, TOO_MANY, UNAVAILABLE = 410, 429, 503
 TEMPORARY = frozenset({TOO_MANY, 502, UNAVAILABLE, 504})
 LOG_IN = "log in again, then check access: kubectl --context {} get namespaces"
 CHECK_POD = "check that the pod still exists: kubectl --context {} get pods -A"
@@ -26,6 +26,10 @@ TIMEOUT = re.compile(r"timeout=([\d.]+)")
 
 After a timeout in the TLS handshake, the message contains the connect timeout.
 """
+
+
+class ExpiredError(UnreachableError):
+    """The API server has discarded the version of a list that a ``continue`` token refers to (HTTP 410)."""
 
 
 def create_status_error(
@@ -46,9 +50,9 @@ def create_status_error(
         return MeshkitError("the namespace is being deleted", hint=hint, detail=text, scope=context)
     if status == FORBIDDEN:
         return ForbiddenError(text, hint="ask a cluster administrator to allow this request", scope=context)
-    if status in TEMPORARY or (status == SERVER_ERROR and "etcdserver" in reason):
+    if status in (*TEMPORARY, GONE) or (status == SERVER_ERROR and "etcdserver" in reason):
         hint = f"check that the cluster is healthy: kubectl --context {context} get nodes"
-        return UnreachableError(text, hint=hint, scope=context)
+        return (ExpiredError if status == GONE else UnreachableError)(text, hint=hint, scope=context)
     return MeshkitError(text, scope=context)
 
 

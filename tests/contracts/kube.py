@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from meshkit.backends import kube_lists
 from meshkit.backends.base import Kube, Manifest, Permission, Ref
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.lab.waiting import wait_until
@@ -40,6 +41,24 @@ class KubeContract:
         found = kube.get(Ref("ConfigMap", "one", namespace))
         assert found is not None
         assert found["data"] == {"key": "value"}
+
+    def test_validate_stores_nothing_and_fails_like_create(self, kube: Kube, namespace: str) -> None:
+        kube.validate(config_map("one", namespace))
+        assert kube.get(Ref("ConfigMap", "one", namespace)) is None
+        kube.create(config_map("one", namespace))
+        with pytest.raises(ConflictError):
+            kube.validate(config_map("one", namespace))
+
+    def test_list_returns_chosen_fields_of_all_pages(
+        self, kube: Kube, namespace: str, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        monkeypatch.setattr(kube_lists, "SMALL_PAGE", 2)
+        for name in "abcde":
+            kube.apply(config_map(name, namespace, key=name, other="x" * 100_000))  # large enough for gzip
+        found = kube.list("ConfigMap", namespace, selector="app=contract", only=("data.key", "spec.missing"))
+        assert found == [{"data": {"key": name}} for name in "abcde"]
+        found = kube.list("ConfigMap", namespace, selector="app=contract", only=("metadata.name",))
+        assert found == [{"metadata": {"name": name}} for name in "abcde"]
 
     def test_apply_keeps_unchanged_object(self, kube: Kube, namespace: str) -> None:
         first = kube.apply(config_map("one", namespace, key="value"))

@@ -20,6 +20,7 @@ from fakes.loopback import FileContent, Loopback
 from fakes.objects import copied
 from fakes.workloads import Rollout
 from meshkit.backends.base import Execution, Manifest, Permission, Ref, Reply
+from meshkit.backends.kube_lists import keep_fields
 from meshkit.consul.names import CA
 from meshkit.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
 from meshkit.federation.install.gateway_replacement import DRAINING_LABEL
@@ -82,6 +83,7 @@ class FakeCluster:
         self.captures = Captures()
         self.loopback = Loopback(context)
         self.admission: Admission | None = None
+        self.validators: list[Callable[[Manifest], None]] = []
         self.controllers: list[Callable[[], None]] = []
         for name in ("default", "kube-system"):
             self.put({"kind": "Namespace", "metadata": {"name": name}})
@@ -169,7 +171,9 @@ class FakeCluster:
             self._settle(ref.kind, ref.namespace, ref.name)
             return self.find(ref)
 
-    def list(self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "") -> Sequence[Manifest]:
+    def list(
+        self, kind: str, namespace: str = "", *, selector: str = "", fields: str = "", only: Sequence[str] = ()
+    ) -> Sequence[Manifest]:
         kind = self._plain(Ref(kind, "")).kind
         self.faults.check("list", objects.resource_of(kind))
         with self.lock:
@@ -181,21 +185,26 @@ class FakeCluster:
                 if found == kind and namespace in ("", where) and objects.matches(manifest, selector, fields)
             ]
         # The API server omits these fields in lists.
-        return [{k: v for k, v in item.items() if k not in ("kind", "apiVersion")} for item in chosen]
+        return [
+            keep_fields({k: v for k, v in item.items() if k not in ("kind", "apiVersion")}, only) for item in chosen
+        ]
 
-    def list_metadata(self, kind: str, namespace: str, *, selector: str = "") -> Sequence[Manifest]:
+    def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
         return [manifest["metadata"] for manifest in self.list(kind, namespace, selector=selector)]
+
+    def validate(self, manifest: Manifest) -> None:
+        self.faults.check("create", objects.resource_of(manifest["kind"]))
+        with self.lock:
+            self._require_new(manifest)
+        for validator in self.validators:
+            validator(copied(manifest))
 
     def create(self, manifest: Manifest) -> Manifest:
         self.faults.check("create", objects.resource_of(manifest["kind"]))
-        key = _key(manifest)
         with self.lock:
-            self._kinds().require_lasting(manifest["kind"])
-            self._require_namespace(key)
-            if key in self._objects:
-                raise ConflictError(f'{self._context}: {objects.resource_of(key[0])} "{key[2]}" already exists')
+            self._require_new(manifest)
             self._admit(manifest, None)
-            return copied(self._store(key, manifest))
+            return copied(self._store(_key(manifest), manifest))
 
     def apply(self, manifest: Manifest) -> Manifest:
         self.faults.check("apply", objects.resource_of(manifest["kind"]))
@@ -399,6 +408,13 @@ class FakeCluster:
                 hint="wait until the namespace is deleted, then run the command again",
                 scope=self._context,
             )
+
+    def _require_new(self, manifest: Manifest) -> None:
+        key = _key(manifest)
+        self._kinds().require_lasting(manifest["kind"])
+        self._require_namespace(key)
+        if key in self._objects:
+            raise ConflictError(f'{self._context}: {objects.resource_of(key[0])} "{key[2]}" already exists')
 
     def _require_pod(self, pod: str, namespace: str) -> None:
         if self.find(Ref("Pod", pod, namespace)) is None:

@@ -67,9 +67,11 @@ class CustomResource:
 
 
 def list_crds(kube: Kube) -> tuple[Crd, ...]:
-    """Return the CRDs of Consul and of the Gateway API."""
-    found = (_parse_crd(manifest) for manifest in kube.list(CRD_KIND))
-    return tuple(d for d in found if d.is_consuls or d.group == GATEWAY_GROUP)
+    """Return the CRDs of Consul and of the Gateway API. Don't read other CRDs, whose schemas can have megabytes."""
+    names = [item["metadata"]["name"] for item in kube.list(CRD_KIND, only=("metadata.name",))]
+    wanted = [name for name in names if name.endswith(f".{GROUP}") or name.partition(".")[2] == GATEWAY_GROUP]
+    found = (kube.get(Ref(CRD_KIND, name)) for name in wanted)
+    return tuple(_parse_crd(manifest) for manifest in found if manifest)
 
 
 def get_helm_release(manifest: Manifest) -> str:
