@@ -99,4 +99,5 @@ def _create_permissions() -> Iterator[dict[str, Any]]:
         "rules": [{"apiGroups": [""], "resources": ["pods"], "verbs": ["create", "delete"]}],
     }
     subjects = [{"kind": "ServiceAccount", "name": "default"}]
-    yield common | {"kind": "RoleBinding", "roleRef": {"kind": "Role", "name": NAME}, "subjects": subjects}
+    role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": NAME}
+    yield common | {"kind": "RoleBinding", "roleRef": role, "subjects": subjects}
