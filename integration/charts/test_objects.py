@@ -129,18 +129,17 @@ def test_anyone_can_connect_to_gateway_port() -> None:
     assert policy["ingress"] == [{"ports": [{"port": 8443, "protocol": "TCP"}]}]
 
 
-def test_only_api_server_can_use_upstreams_of_probe() -> None:
-    """Upstream ports are open to kube-system, the configured addresses and the probe's own jobs."""
+def test_only_own_jobs_can_use_upstreams_of_probe() -> None:
+    """The agent's port is also open to kube-system. The chart accepts apiServerCIDRs, which has no effect."""
     values = with_value(meshkit_values("mesh-probe"), "networkPolicies.apiServerCIDRs", ["10.0.0.0/16"])
 
-    own, upstream, jobs, monitoring = find(render("mesh-probe", values), "NetworkPolicy", "mesh-probe")["spec"][
-        "ingress"
-    ]
+    own, system, jobs, monitoring = find(render("mesh-probe", values), "NetworkPolicy", "mesh-probe")["spec"]["ingress"]
 
     assert own == {"ports": [{"port": 20000, "protocol": "TCP"}]}
-    assert upstream["ports"] == [{"port": 9102, "protocol": "TCP"}, {"port": 9100, "protocol": "TCP"}]
-    system = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}}}
-    assert upstream["from"] == [system, {"ipBlock": {"cidr": "10.0.0.0/16"}}]
+    assert system == {
+        "from": [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "kube-system"}}}],
+        "ports": [{"port": 9100, "protocol": "TCP"}],
+    }
     assert jobs == {
         "from": [{"podSelector": {"matchLabels": {"app": "mesh-probe", "component": "job"}}}],
         "ports": [{"port": 9102, "protocol": "TCP"}],
