@@ -12,6 +12,7 @@ from datetime import datetime, timedelta
 
 from fakes import objects, workloads
 from fakes.agent import Agents
+from fakes.balancer import Balancer
 from fakes.captures import Captures
 from fakes.clock import FakeClock
 from fakes.definitions import DEFINITION, Kinds
@@ -80,6 +81,7 @@ class FakeCluster:
         self.pod_logs: dict[tuple[str, str], str] = {}
         self.answer: Answer | None = None
         self.agents = Agents()
+        self.balancer = Balancer(self)
         self.captures = Captures()
         self.loopback = Loopback(context)
         self.admission: Admission | None = None
@@ -294,6 +296,9 @@ class FakeCluster:
                 yield execution
             return
         assert container in {state["name"] for state in self._containers(pod, namespace, "containerStatuses")}
+        if command[0] == "curl":
+            yield self.balancer.connect(command)
+            return
         if command[0] == "cat":
             yield self.loopback.sockets(pod)
             return

@@ -85,6 +85,7 @@ class FakeWan:
         cluster.lock = self.lock
         self._stores.pop(datacenter, None)  # a new cluster has no data
         self.clusters[datacenter] = cluster
+        cluster.balancer.peers = self.clusters
         cluster.answer = lambda pod, port, path: self._answer(datacenter, pod, port, path)
         self.helms[datacenter] = FakeHelm(cluster, lambda name: self._lacks(datacenter, name), polls=polls)
         return self.helms[datacenter]
