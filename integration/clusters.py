@@ -5,13 +5,16 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 import preloaded
 
-from meshkit.lab import toolchain
+from meshkit.lab import cluster_registry, node, toolchain
+from meshkit.lab.traffic import settings
 from meshkit.lab.waiting import wait_until
 
 WORKER = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
@@ -85,6 +88,21 @@ class Lab:
         old = read_uids()
         self.kubectl(context, "-n", namespace, "delete", "pod", *names, "--wait=false")
         wait_until(lambda: old.isdisjoint(read_uids()), LONGEST_S, f"the deletion of {', '.join(names)}", poll_s=1)
+
+    @contextmanager
+    def switched(self, *options: str, names: Sequence[str] = ()) -> Iterator[None]:
+        """Change clusters (default: both) with options of ``lab up``, and restore their settings afterwards.
+
+        Example: ``with lab.switched("--no-firewall", "--load-balancer-delay", "10s"):``
+        """
+        nodes = cluster_registry.choose(names or self.names)
+        before = {n: settings.read(settings.desired_file(n)) for n in nodes}
+        try:
+            self.meshkit("lab", "up", *(n.name for n in nodes), *options)
+            yield
+        finally:
+            for n, old in before.items():
+                node.configure(n, settings.SettingsChange(old.firewall, old.openings, old.load_balancer_delay_s))
 
     def _run(self, command: list[str], *, check: bool, text: str | None = None) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(

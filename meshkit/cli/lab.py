@@ -13,6 +13,9 @@ from meshkit.cli.options import Output
 
 if TYPE_CHECKING:
     from meshkit.lab import wan
+    from meshkit.lab.traffic import settings
+
+MAX_LOAD_BALANCER_DELAY_S = 3600.0
 
 app = App(
     name="lab",
@@ -56,6 +59,41 @@ class LinkOptions:
         )
 
 
+@dataclass(frozen=True)
+class TrafficOptions:
+    """Options that change the firewall and the load balancers of a cluster."""
+
+    firewall: Annotated[
+        bool | None,
+        typer.Option(
+            "--firewall/--no-firewall", help="Firewall like a cloud's (default: off, or the cluster's current setting)."
+        ),
+    ] = None
+    open_port: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PORT", help="Pod port to open in the firewall, such as 8080 or 8301/udp. Repeatable."),
+    ] = None
+    open_api_server: Annotated[
+        bool, typer.Option("--open-api-server", help="Firewall rule that lets other clusters reach the API server.")
+    ] = False
+    load_balancer_delay: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Time until load balancers use a new ready pod, such as 30s. 0s is off."),
+    ] = None
+
+    def parse(self) -> settings.SettingsChange:
+        """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
+        from meshkit.config import duration
+        from meshkit.lab.traffic import settings
+
+        openings = settings.Openings(api_server=self.open_api_server)
+        for port in self.open_port or ():
+            openings |= settings.parse_port(port)
+        delay, limit_s = self.load_balancer_delay, MAX_LOAD_BALANCER_DELAY_S
+        delay_s = None if delay is None else duration.parse_option("--load-balancer-delay", delay, 0, limit_s)
+        return settings.SettingsChange(self.firewall, openings, delay_s)
+
+
 @app.command()
 def up(
     names: Annotated[
@@ -63,11 +101,17 @@ def up(
     ],
     *,
     options: LinkOptions,
+    traffic: TrafficOptions,
 ) -> None:
     """Start Kubernetes clusters and connect them with an emulated WAN.
 
-    Running clusters stay unchanged. The options apply to new links and to the links between the named clusters. New
-    links have no delay and no loss by default. The first run also installs the tools, like meshkit lab tools.
+    Running clusters don't restart, and keep the settings that you don't pass. Link options apply to new links and to
+    the links between the named clusters. New links have no delay and no loss by default. The first run also installs
+    the tools, like meshkit lab tools.
+
+    With --firewall, the API server reaches pods only on ports 443, 4443, 6443, 8443, 9443, 10250 and 10251. Other
+    clusters can't reach the API server, and UDP between pods works only on port 53. --open-port and --open-api-server
+    add rules. --firewall removes the rules that earlier commands added.
 
     The clusters support load balancers, volumes, jobs, exec, logs and port-forward. They don't enforce NetworkPolicies
     and have no internet access, so pods can use only images that are on the node.
@@ -76,13 +120,15 @@ def up(
     Examples:
       meshkit lab up aks eks
       meshkit lab up aks eks --delay 35ms --jitter 2ms --loss 0.1%
+      meshkit lab up aks eks --firewall --load-balancer-delay 30s
+      meshkit lab up aks eks --open-port 8080 --open-api-server
     """
     from meshkit.cli import console
     from meshkit.lab import lab
 
-    change = options.parse()
+    change, traffic_change = options.parse(), traffic.parse()
     with console.narrator() as observe:
-        lab.up(names, change, observe)
+        lab.up(names, change, observe, traffic=traffic_change)
 
 
 @app.command()
@@ -110,7 +156,7 @@ def down(
 
 @app.command()
 def status(output: Output = "table") -> None:
-    """Show the clusters with their state and log folder, and the links between them.
+    """Show the clusters with their state, settings and log folder, and the links between them.
 
     \b
     Examples:

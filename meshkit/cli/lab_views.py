@@ -6,8 +6,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from meshkit.config.duration import format_duration
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.toolchain import LAB
+from meshkit.lab.traffic import settings
 from meshkit.lab.wan import Link
 
 Table = tuple[Sequence[str], Sequence[Sequence[str]]]
@@ -16,8 +18,8 @@ Links = Mapping[tuple[str, str], Link]
 
 def cluster_table(clusters: Sequence[ClusterStatus]) -> Table:
     """Return a row for each cluster."""
-    rows = [(c.name, c.address, _state(c), str(c.processes), str(c.logs)) for c in clusters]
-    return ("cluster", "address", "state", "processes", "logs"), rows
+    rows = [(c.name, c.address, _state(c), str(c.processes), *_settings(c.traffic), str(c.logs)) for c in clusters]
+    return ("cluster", "address", "state", "processes", "firewall", "lb delay", "logs"), rows
 
 
 def link_table(links: Links) -> Table:
@@ -42,7 +44,17 @@ def document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[
     """Return clusters and links for JSON. Delays are in seconds, loss is a fraction, and the MTU is in bytes."""
     return {
         "clusters": [
-            {"name": c.name, "address": c.address, "ready": c.ready, "processes": c.processes, "logs": str(c.logs)}
+            {
+                "name": c.name,
+                "address": c.address,
+                "ready": c.ready,
+                "processes": c.processes,
+                "logs": str(c.logs),
+                "firewall": c.traffic.firewall,
+                "open_ports": settings.format_ports(c.traffic.openings),
+                "open_api_server": c.traffic.openings.api_server,
+                "load_balancer_delay_s": c.traffic.load_balancer_delay_s,
+            }
             for c in clusters
         ],
         "links": [
@@ -58,6 +70,13 @@ def document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[
             for (a, b), way in sorted(links.items())
         ],
     }
+
+
+def _settings(traffic: settings.Settings) -> tuple[str, str]:
+    """Return the cells for the firewall and for the delay of the load balancers."""
+    opened = settings.format_ports(traffic.openings) + (["API server"] if traffic.openings.api_server else [])
+    firewall = f"on (open: {', '.join(opened)})" if opened else "on"
+    return firewall if traffic.firewall else "off", format_duration(traffic.load_balancer_delay_s)
 
 
 def _state(cluster: ClusterStatus) -> str:

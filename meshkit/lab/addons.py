@@ -10,7 +10,8 @@ import yaml
 
 from meshkit.errors import MeshkitError
 from meshkit.kubernetes import has_condition
-from meshkit.lab import api, configs, images
+from meshkit.lab import api, configs, images, network
+from meshkit.lab.command import run
 from meshkit.lab.topology import Node
 
 STORAGE_CLASS = "standard"
@@ -29,8 +30,13 @@ def is_dns_ready(node: Node) -> bool:
     """Return whether a CoreDNS pod is ready and responds to requests."""
     try:
         pods = api.request(node, "GET", f"{PODS}?labelSelector=k8s-app%3Dkube-dns")["items"]
-        ready = [pod["metadata"]["name"] for pod in pods if has_condition(pod, "Ready")]
-        # After a node restarts, Kubernetes still reports the old pod as ready for a moment.
-        return any(api.request(node, "GET", f"{PODS}/{name}:8181/proxy/ready") == "OK" for name in ready)
     except (OSError, HTTPException, MeshkitError):
         return False
+    # After a node restarts, Kubernetes still reports the old pod as ready for a moment.
+    return any(_responds(node, pod["status"].get("podIP", "")) for pod in pods if has_condition(pod, "Ready"))
+
+
+def _responds(node: Node, address: str) -> bool:
+    """Return whether CoreDNS reports to the node that it is ready. A firewall can block the API server's pod proxy."""
+    curl = ("curl", "--disable", "--silent", "--noproxy", "*", "--max-time", f"{api.TIMEOUT_S:g}")
+    return bool(address) and run(*network.enter(node), *curl, f"http://{address}:8181/ready", check=False) == "OK"

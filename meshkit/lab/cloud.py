@@ -5,26 +5,21 @@ Each cluster has its own process that runs this module. The process stores no st
 
 from __future__ import annotations
 
-import http.client
-import json
 import logging
 import sys
 import threading
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import MeshkitError
 from meshkit.kubernetes import load_balancer_address
-from meshkit.lab import addons, api, mounts
+from meshkit.lab import addons, api, mounts, watch
 from meshkit.lab.topology import Node
 
 NODE_PORTS = frozenset({("TCP", api.PORT), ("TCP", 10250)})
 """Ports of the API server and the kubelet. LoadBalancer Services with one of these ports get no address."""
 
-WATCH_S = 300
-RETRY_S = 1.0
 Item = dict[str, Any]
 log = logging.getLogger("cloud")
 
@@ -39,7 +34,7 @@ def main(arguments: Sequence[str]) -> None:
         ("/api/v1/persistentvolumes", delete_released_volumes),
     )
     for path, work in controllers:
-        threading.Thread(target=_run, args=(node, path, work)).start()
+        threading.Thread(target=watch.follow, args=(node, path, partial(work, node))).start()
 
 
 def assign_addresses(node: Node, services: Sequence[Item]) -> None:
@@ -112,39 +107,6 @@ def _volume(name: str, folder: Path, claim: Item) -> Item:
 
 def _volumes(node: Node) -> Path:
     return node.folder / "volumes"
-
-
-def _run(node: Node, path: str, work: Callable[[Node, Sequence[Item]], None]) -> None:
-    """Call ``work`` with all objects of a resource type, at the start and after each change. Retry after errors."""
-    while True:
-        try:
-            listed = api.request(node, "GET", path)
-            items = {item["metadata"]["uid"]: item for item in listed["items"]}
-            work(node, list(items.values()))
-            for kind, item in _watch(node, path, listed["metadata"]["resourceVersion"]):
-                if kind == "DELETED":
-                    items.pop(item["metadata"]["uid"], None)
-                else:
-                    items[item["metadata"]["uid"]] = item
-                work(node, list(items.values()))
-        except (OSError, http.client.HTTPException, MeshkitError, ValueError) as error:
-            log.info("%s: %s", path, error)
-            time.sleep(RETRY_S)
-
-
-def _watch(node: Node, path: str, version: str) -> Iterator[tuple[str, Item]]:
-    """Yield the type and the object of each change since a resource version, until the API server ends the watch."""
-    connection = api.connect(node, timeout_s=WATCH_S + 30)
-    try:
-        connection.request("GET", f"{path}?watch=1&resourceVersion={version}&timeoutSeconds={WATCH_S}")
-        response = connection.getresponse()
-        while line := response.readline():
-            event = json.loads(line)
-            if event["type"] == "ERROR":
-                return
-            yield event["type"], event["object"]
-    finally:
-        connection.close()
 
 
 if __name__ == "__main__":

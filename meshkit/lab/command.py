@@ -31,8 +31,8 @@ def run(*argv: str | Path, check: bool = True, text: str | None = None) -> str:
     return done.stdout
 
 
-def spawn(cluster: str, log: Path, argv: Sequence[str | Path], *, namespace: str = "") -> int:
-    """Start a background process, optionally in a network namespace, and return its process ID."""
+def spawn(cluster: str, log: Path, argv: Sequence[str | Path], *, namespace: str = "", group: int | None = None) -> int:
+    """Start a background process, optionally in a network namespace or with a Unix group, and return its process ID."""
     # "ip netns exec" would create a mount namespace, where containerd can't see the volumes that the kubelet mounts.
     prefix = ["nsenter", f"--net=/run/netns/{namespace}", "--"] if namespace else []
     log.parent.mkdir(parents=True, exist_ok=True)
@@ -45,6 +45,7 @@ def spawn(cluster: str, log: Path, argv: Sequence[str | Path], *, namespace: str
             env=os.environ | {VARIABLE: cluster},
             start_new_session=True,
             cwd="/",
+            group=group,
         )
     return process.pid
 

@@ -8,7 +8,7 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
 
@@ -31,12 +31,14 @@ from meshkit.lab import (
 )
 from meshkit.lab.command import processes
 from meshkit.lab.topology import Node, check_name, lab_folder
+from meshkit.lab.traffic import settings
 
 UP_EXPECTED_S = 20.0
 DOWN_EXPECTED_S = 3.0
 LOAD_EXPECTED_S = 10.0
 KUBECONFIG_PATHS = "kubeconfig-files"
 UNCHANGED = wan.LinkChange()
+SAME_SETTINGS = settings.SettingsChange()
 LOCK = Path("/run/meshkit-lab.lock")
 """Lock file that all labs on a machine share, because the labs use the same addresses and interface names."""
 
@@ -50,15 +52,21 @@ class ClusterStatus:
     ready: bool
     processes: int
     logs: Path
+    traffic: settings.Settings = field(default_factory=settings.Settings)
 
 
 def up(
-    names: Sequence[str], change: wan.LinkChange = UNCHANGED, observe: Observer = ignore, *, creator: str = ""
+    names: Sequence[str],
+    change: wan.LinkChange = UNCHANGED,
+    observe: Observer = ignore,
+    *,
+    creator: str = "",
+    traffic: settings.SettingsChange = SAME_SETTINGS,
 ) -> tuple[Node, ...]:
     """Start lab clusters, connect the clusters with the emulated WAN, and add their contexts to the kubeconfig.
 
-    Clusters that are already running stay unchanged. ``change`` sets properties of new links and of the links between
-    the named clusters.
+    Running clusters don't restart. ``change`` sets properties of new links and of the links between the named clusters.
+    ``traffic`` changes the firewall and the load balancers of the named clusters.
     """
     if len(set(names)) != len(names):
         raise UsageError(
@@ -70,6 +78,7 @@ def up(
         preflight.check(needs_tools=bool(toolchain.missing()))
     for name in names:
         kubeconfig.check_conflict(name)
+        traffic.check(name, _read_settings(Node(name, 0)))
     toolchain.install_all(observe)
     archives = images.build_all(observe)
     with _locked(names, observe) as shared_parts:
@@ -77,7 +86,7 @@ def up(
             nodes = cluster_registry.allocate(names, creator)
             isolation.make_folders()
             _connect(nodes, change)
-        _each(nodes, lambda n: _up(n, archives, observe))
+        _each(nodes, lambda n: _up(n, archives, traffic, observe))
         for n in nodes:
             _add_context(n)
     return nodes
@@ -132,7 +141,7 @@ def status() -> tuple[ClusterStatus, ...]:
     with ThreadPoolExecutor(max(len(nodes), 1)) as pool:
         ready = list(pool.map(node.is_running, nodes))
     return tuple(
-        ClusterStatus(n.name, n.address, is_ready, len(processes(n.name)), n.folder / "log")
+        ClusterStatus(n.name, n.address, is_ready, len(processes(n.name)), n.folder / "log", _read_settings(n))
         for n, is_ready in zip(nodes, ready, strict=True)
     )
 
@@ -183,12 +192,18 @@ def _all_run(names: Sequence[str]) -> bool:
     return all(name in known and node.is_running(known[name]) for name in names)
 
 
-def _up(n: Node, archives: Sequence[Path], observe: Observer) -> None:
+def _read_settings(n: Node) -> settings.Settings:
+    return settings.read(settings.desired_file(n))
+
+
+def _up(n: Node, archives: Sequence[Path], traffic: settings.SettingsChange, observe: Observer) -> None:
     begin = time.monotonic()
     observe(Started(node.TASK, n.name, UP_EXPECTED_S))
-    changed = node.up(n, archives, observe)
-    text = f"ready at {n.address}" if changed else "the cluster was already running"
-    observe(Finished(node.TASK, time.monotonic() - begin, n.name, changed=changed, text=text))
+    started = node.up(n, archives, observe)
+    configured = node.configure(n, traffic)
+    text = "changed the settings of the running cluster" if configured else "the cluster was already running"
+    text = f"ready at {n.address}" if started else text
+    observe(Finished(node.TASK, time.monotonic() - begin, n.name, changed=started or configured, text=text))
 
 
 def _down(n: Node, observe: Observer) -> None:

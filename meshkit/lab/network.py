@@ -39,7 +39,7 @@ def up(node: Node) -> None:
     run("ip", "address", "replace", f"{HOST_ADDRESS}/32", "dev", link)
     run("ip", "link", "set", link, "up")
     run("ip", "route", "replace", f"{node.address}/32", "dev", link, "src", HOST_ADDRESS)
-    run("nsenter", f"--net={NAMESPACES / node.namespace}", "--", "sysctl", "-qw", *SETTINGS)
+    run(*enter(node), "sysctl", "-qw", *SETTINGS)
 
 
 def down(node: Node) -> None:
@@ -53,6 +53,11 @@ def down(node: Node) -> None:
 def exists(node: Node) -> bool:
     """Return whether a node's network namespace exists."""
     return (NAMESPACES / node.namespace).exists()
+
+
+def enter(node: Node) -> tuple[str, ...]:
+    """Return a prefix that runs a command in a node's network namespace."""
+    return "nsenter", f"--net={NAMESPACES / node.namespace}", "--"
 
 
 def host_interface(node: Node) -> str:

@@ -19,13 +19,14 @@ from meshkit.lab.archive import ImageArchive
 from meshkit.lab.command import is_alive, kill_all, processes, run, spawn
 from meshkit.lab.toolchain import tool
 from meshkit.lab.topology import IMAGES_NAME, Node
+from meshkit.lab.traffic import firewall, settings
 from meshkit.lab.waiting import wait_until
 
 READY_TIMEOUT_S = 120
 CONTAINERD_TIMEOUT_S = 30
 LAST_LINES = 10
 TASK = "start cluster"
-CLOUD = "meshkit.lab.cloud"
+CLOUD, TRAFFIC = "meshkit.lab.cloud", "meshkit.lab.traffic.controller"
 
 IMAGES = Node(IMAGES_NAME, 0)
 """A placeholder node, whose folder contains containerd's data with the lab's images. New nodes copy this data."""
@@ -57,6 +58,22 @@ def up(node: Node, archives: Sequence[Path], observe: Observer) -> bool:
     observe(Progress(TASK, "waiting for CoreDNS", node.name))
     _wait(node, lambda: addons.is_dns_ready(node), "CoreDNS", started)
     return True
+
+
+def configure(node: Node, change: settings.SettingsChange) -> bool:
+    """Change the firewall and the load balancers of a running node, and wait until the settings are in effect.
+
+    Return False if the node already had these settings.
+    """
+    file, active = settings.desired_file(node), settings.active_file(node)
+    old = settings.read(file)
+    new = change.applied(old)
+    settings.write(file, new)
+    controller = next((pid for pid in processes(node.name) if _program(pid) == TRAFFIC), None)
+    if controller is None:
+        raise _create_exit_error(node, "traffic")
+    _wait(node, lambda: active.exists() and settings.read(active) == new, "the packet filter", {"traffic": controller})
+    return new != old
 
 
 def load(node: Node, archive: ImageArchive) -> None:
@@ -92,7 +109,7 @@ def is_running(node: Node) -> bool:
     if not network.exists(node) or not (node.folder / "pki").exists():
         return False
     names = {_program(pid) for pid in processes(node.name)}
-    return {*configs.FLAGS, "containerd", CLOUD} <= names and api.is_ready(node) and addons.is_dns_ready(node)
+    return {*configs.FLAGS, "containerd", CLOUD, TRAFFIC} <= names and api.is_ready(node) and addons.is_dns_ready(node)
 
 
 def _start_control_plane(node: Node) -> dict[str, int]:
@@ -179,13 +196,16 @@ def _start_node(node: Node, containerd: int) -> dict[str, int]:
     started = {"kube-proxy": _spawn(node, "kube-proxy")}
     kubelet = isolation.kubelet(_command(node, "kubelet"), containerd, node.folder / "kernel-settings")
     started["kubelet"] = spawn(node.name, _log(node, "kubelet"), kubelet, namespace=node.namespace)
-    command = [sys.executable, "-m", CLOUD, node.name, str(node.index)]
-    spawn(node.name, _log(node, "cloud"), command)
+    arguments = (node.name, str(node.index))
+    spawn(node.name, _log(node, "cloud"), [sys.executable, "-m", CLOUD, *arguments])
+    settings.active_file(node).unlink(missing_ok=True)
+    spawn(node.name, _log(node, "traffic"), [sys.executable, "-m", TRAFFIC, *arguments], namespace=node.namespace)
     return started
 
 
 def _spawn(node: Node, name: str) -> int:
-    return spawn(node.name, _log(node, name), _command(node, name), namespace=node.namespace)
+    group = firewall.API_SERVER_GROUP if name == "kube-apiserver" else None
+    return spawn(node.name, _log(node, name), _command(node, name), namespace=node.namespace, group=group)
 
 
 def _command(node: Node, name: str) -> list[str | Path]:
@@ -208,13 +228,7 @@ def _wait(
     def is_met() -> bool:
         for name, pid in started.items():
             if not is_alive(pid):
-                log = _log(node, name)
-                raise MeshkitError(
-                    f"{name} ended unexpectedly",
-                    hint=f"read the log: less {log}",
-                    detail=_last_lines(log),
-                    scope=node.name,
-                )
+                raise _create_exit_error(node, name)
         return condition()
 
     try:
@@ -229,16 +243,24 @@ def _wait(
         ) from error
 
 
+def _create_exit_error(node: Node, name: str) -> MeshkitError:
+    log = _log(node, name)
+    return MeshkitError(
+        f"{name} ended unexpectedly", hint=f"read the log: less {log}", detail=_last_lines(log), scope=node.name
+    )
+
+
 def _last_lines(path: Path) -> str:
     return "\n".join(path.read_text(errors="replace").splitlines()[-LAST_LINES:]) if path.exists() else ""
 
 
 def _program(pid: int) -> str:
-    """Return the name of the program that a process runs, or CLOUD if the process runs this Python module."""
+    """Return the name of the program that a process runs, or the module's name for CLOUD and TRAFFIC."""
     folder = Path("/proc") / str(pid)
     try:
         words = (folder / "cmdline").read_bytes().split(b"\0")
-        return CLOUD if CLOUD.encode() in words else (folder / "exe").resolve().name
+        modules = [module for module in (CLOUD, TRAFFIC) if module.encode() in words]
+        return modules[0] if modules else (folder / "exe").resolve().name
     except OSError:
         return ""
 

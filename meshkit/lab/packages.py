@@ -22,6 +22,7 @@ COMMANDS = {
     "runc": "runc",
     "ip": "iproute2",
     "iptables": "iptables",
+    "nft": "nftables",
     "conntrack": "conntrack",
     "nsenter": "util-linux",
     "mount": "mount",

@@ -17,10 +17,15 @@ from meshkit.events import Note, Observer
 from meshkit.lab import downloads, lab, toolchain, wan
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.topology import Node
+from meshkit.lab.traffic.settings import Openings, Settings, SettingsChange
 
 AKS, EKS = Node("aks", 1), Node("eks", 2)
 LINKS = {("eks", "aks"): wan.Link(cut=True), ("aks", "eks"): wan.Link(0.035, 0.002, 0.001, 1400)}
-CLUSTERS = (ClusterStatus("aks", "10.99.1.1", ready=True, processes=11, logs=Path("/logs")),)
+STRICT = Settings(firewall=True, openings=Openings((8080,), (8301,), api_server=True), load_balancer_delay_s=30)
+CLUSTERS = (
+    ClusterStatus("aks", "10.99.1.1", ready=True, processes=11, logs=Path("/logs"), traffic=STRICT),
+    ClusterStatus("eks", "10.99.2.1", ready=True, processes=11, logs=Path("/logs")),
+)
 
 
 class FakeLab:
@@ -28,9 +33,11 @@ class FakeLab:
 
     def __init__(self) -> None:
         self.calls: list[tuple[Any, ...]] = []
+        self.traffic = SettingsChange()
 
-    def up(self, names: Sequence[str], change: wan.LinkChange, observe: Observer) -> None:
+    def up(self, names: Sequence[str], change: wan.LinkChange, observe: Observer, *, traffic: SettingsChange) -> None:
         observe(Note("up"))
+        self.traffic = traffic
         self.calls.append(("up", list(names), change))
 
     def down(self, names: Sequence[str], observe: Observer) -> tuple[str, ...]:
@@ -118,6 +125,11 @@ def test_command_calls_lab_once(fake: FakeLab, words: str, call: tuple[Any, ...]
         ("up aks --delay 35", "invalid delay: '35'"),
         ("up aks --jitter -1ms", "invalid delay: '-1ms'"),
         ("up aks --loss 200%", "invalid packet loss: '200%'"),
+        ("up aks --open-port 0", "invalid port: '0'"),
+        ("up aks --open-port 65536", "invalid port: '65536'"),
+        ("up aks --open-port 53/sctp", "invalid port: '53/sctp'"),
+        ("up aks --load-balancer-delay 30", "--load-balancer-delay: invalid duration '30'"),
+        ("up aks --load-balancer-delay 2h", "--load-balancer-delay: 2h is out of range"),
         ("link aks eks --mtu 9000", "invalid MTU: '9000'"),
     ],
 )
@@ -126,6 +138,32 @@ def test_invalid_option_is_refused(fake: FakeLab, words: str, message: str) -> N
         run(*words.split())
     assert raised.value.hint
     assert fake.calls == []
+
+
+@pytest.mark.parametrize(
+    ("options", "change"),
+    [
+        ("", SettingsChange()),
+        ("--firewall", SettingsChange(firewall=True)),
+        ("--no-firewall --load-balancer-delay 0s", SettingsChange(firewall=False, load_balancer_delay_s=0)),
+        ("--load-balancer-delay 2m", SettingsChange(load_balancer_delay_s=120)),
+        (
+            "--open-port 9100/tcp --open-port 8080 --open-port 8301/UDP --open-api-server",
+            SettingsChange(openings=Openings((8080, 9100), (8301,), api_server=True)),
+        ),
+    ],
+)
+def test_up_passes_only_given_settings(fake: FakeLab, options: str, change: SettingsChange) -> None:
+    run("up", "aks", *options.split())
+    assert fake.traffic == change
+
+
+@pytest.mark.usefixtures("fake")
+def test_status_shows_settings() -> None:
+    assert [" ".join(line.split()) for line in run("status").splitlines()[1:3]] == [
+        "aks 10.99.1.1 ready 11 on (open: 8080/tcp, 8301/udp, API server) 30s /logs",
+        "eks 10.99.2.1 ready 11 off 0s /logs",
+    ]
 
 
 def test_tools_lists_downloaded_and_built_tools(fake: FakeLab, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -161,6 +199,10 @@ def test_status_as_json(fake: FakeLab) -> None:
         "ready": True,
         "processes": 11,
         "logs": "/logs",
+        "firewall": True,
+        "open_ports": ["8080/tcp", "8301/udp"],
+        "open_api_server": True,
+        "load_balancer_delay_s": 30,
     }
     assert [(link["from"], link["cut"], link["delay_s"]) for link in document["links"]] == [
         ("aks", False, 0.035),

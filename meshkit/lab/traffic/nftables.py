@@ -1,0 +1,39 @@
+"""Format and load nftables rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from meshkit.lab.command import run
+
+Chains = Mapping[str, Sequence[str]]
+"""The rules of each chain in a table."""
+
+HOOKS = {
+    "input": "type filter hook input priority 0",
+    "forward": "type filter hook forward priority 0",
+    "output": "type filter hook output priority 0",
+    # kube-proxy translates addresses at priority -100. So these chains see Service addresses, and filters see pods.
+    "nat_prerouting": "type nat hook prerouting priority -110",
+    "nat_output": "type nat hook output priority -110",
+}
+"""Names of the chains that Linux calls. Chains with other names are only the targets of jumps."""
+
+
+def format_set(elements: Iterable[object]) -> str:
+    """Return a set of addresses or ports, which must not be empty."""
+    return f"{{ {', '.join(sorted({str(element) for element in elements}))} }}"
+
+
+def format_table(name: str, chains: Chains) -> str:
+    """Return a script that replaces all rules of a table."""
+    table = f"ip meshkit_{name}"
+    lines = [f"add table {table}", f"flush table {table}"]
+    lines += [f"add chain {table} {chain}" + (f" {{ {HOOKS[chain]}; }}" if chain in HOOKS else "") for chain in chains]
+    lines += [f"add rule {table} {chain} {rule}" for chain, rules in chains.items() for rule in rules]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def load(script: str) -> None:
+    """Run a script in this process's network namespace. Linux applies the whole script at once, or nothing."""
+    run("nft", "--file", "-", text=script)

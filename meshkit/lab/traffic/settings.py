@@ -1,0 +1,120 @@
+"""Define the settings of a cluster's firewall and load balancers, and store them in the cluster's folder."""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from meshkit.errors import UsageError
+from meshkit.lab.topology import Node
+
+MAX_PORT = 65_535
+
+
+@dataclass(frozen=True)
+class Openings:
+    """Rules that a user added to a firewall.
+
+    The API server may connect to pods on ``tcp_ports``, and pods may send to each other on ``udp_ports``.
+    With ``api_server``, other clusters may connect to the API server.
+    """
+
+    tcp_ports: tuple[int, ...] = ()
+    udp_ports: tuple[int, ...] = ()
+    api_server: bool = False
+
+    def __or__(self, other: Openings) -> Openings:
+        """Return the rules of both."""
+        return Openings(
+            tuple(sorted({*self.tcp_ports, *other.tcp_ports})),
+            tuple(sorted({*self.udp_ports, *other.udp_ports})),
+            self.api_server or other.api_server,
+        )
+
+
+CLOSED = Openings()
+
+
+@dataclass(frozen=True)
+class Settings:
+    """The settings of a cluster's firewall and load balancers."""
+
+    firewall: bool = False
+    openings: Openings = CLOSED
+    load_balancer_delay_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class SettingsChange:
+    """New values for a cluster's settings. None keeps the current value.
+
+    ``openings`` replace the current rules if ``firewall`` is set. Otherwise, they are added to the current rules.
+    """
+
+    firewall: bool | None = None
+    openings: Openings = CLOSED
+    load_balancer_delay_s: float | None = None
+
+    def applied(self, old: Settings) -> Settings:
+        """Return a copy of ``old`` with the new values."""
+        delay_s = old.load_balancer_delay_s if self.load_balancer_delay_s is None else self.load_balancer_delay_s
+        if self.firewall is None:
+            return Settings(old.firewall, old.openings | self.openings, delay_s)
+        return Settings(self.firewall, self.openings, delay_s)
+
+    def check(self, name: str, old: Settings) -> None:
+        """Raise UsageError if the change adds rules to a cluster that has no firewall afterwards."""
+        if self.openings != CLOSED and not self.applied(old).firewall:
+            options = [f"--open-port {port}" for port in format_ports(self.openings)]
+            options += ["--open-api-server"] if self.openings.api_server else []
+            raise UsageError(
+                "can't add a firewall rule: the firewall is off",
+                hint=f"turn on the firewall too: meshkit lab up {name} --firewall {' '.join(options)}",
+                scope=name,
+            )
+
+
+def parse_port(text: str) -> Openings:
+    """Return the rule for a port such as ``8080`` or ``8301/udp``, or raise UsageError."""
+    match = re.fullmatch(r"([0-9]{1,5})(?:/(tcp|udp))?", text.strip().lower())
+    if not match or not 1 <= int(match[1]) <= MAX_PORT:
+        raise UsageError(
+            f"invalid port: {text!r}", hint=f"use a number from 1 to {MAX_PORT}, and add /udp for UDP: 8080 or 8301/udp"
+        )
+    ports = (int(match[1]),)
+    return Openings(udp_ports=ports) if match[2] == "udp" else Openings(tcp_ports=ports)
+
+
+def format_ports(openings: Openings) -> list[str]:
+    """Return the open ports in the form that ``parse_port`` reads."""
+    return [*(f"{port}/tcp" for port in openings.tcp_ports), *(f"{port}/udp" for port in openings.udp_ports)]
+
+
+def desired_file(node: Node) -> Path:
+    """Return the file with the settings that the user chose."""
+    return node.folder / "traffic.json"
+
+
+def active_file(node: Node) -> Path:
+    """Return the file with the settings that are in effect. The controller writes it after it has loaded the rules."""
+    return node.folder / "traffic-active.json"
+
+
+def read(file: Path) -> Settings:
+    """Return the settings in a file, or the defaults if the file does not exist."""
+    try:
+        stored = json.loads(file.read_text())
+    except FileNotFoundError:
+        return Settings()
+    rules = stored["openings"]
+    openings = Openings(tuple(rules["tcp_ports"]), tuple(rules["udp_ports"]), rules["api_server"])
+    return Settings(stored["firewall"], openings, stored["load_balancer_delay_s"])
+
+
+def write(file: Path, settings: Settings) -> None:
+    """Replace a file with settings, so that another process never reads a part of it."""
+    partial = file.with_suffix(".partial")
+    partial.write_text(json.dumps(asdict(settings)))
+    partial.replace(file)
