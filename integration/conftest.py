@@ -13,6 +13,7 @@ from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
 
 import pytest
+from bystander import watch
 from clusters import PAIR, THIRD, WAN, Lab
 from federation.mesh import Mesh
 
@@ -100,6 +101,13 @@ def third(lab: Lab) -> Iterator[str]:
     lab.meshkit("lab", "up", THIRD, *WAN)
     yield THIRD
     lab.meshkit("lab", "down", THIRD, check=False)  # a test may have lost it
+
+
+@pytest.fixture(scope="module")
+def bystander(lab: Lab) -> Iterator[None]:
+    """Let other workloads use both clusters during a module. Fail at its end if one of their attempts failed."""
+    with watch(lab, lab.names):
+        yield
 
 
 @pytest.fixture
