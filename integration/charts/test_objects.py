@@ -180,7 +180,7 @@ def _budgets(manifests: list[dict[str, Any]]) -> dict[str, int]:
 
 
 def _who(rule: dict[str, Any]) -> str:
-    (peer,) = rule["from"]
+    peer = rule["from"][0]
     if peer == {"namespaceSelector": {}}:
         return "every pod"
     component: str = peer["podSelector"]["matchLabels"]["component"]

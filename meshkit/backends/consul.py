@@ -23,6 +23,7 @@ import urllib3
 from consul import base as consul_base
 
 from meshkit.backends.base import Keyring, Manifest, Member
+from meshkit.backends.tls import verify_like_go
 from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, RejectedError, UnreachableError
 
 TIMEOUT_S = (5.0, 10.0)
@@ -50,7 +51,32 @@ UNKNOWN_TOKEN = ("ACL not found", "primary-dc-down")
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python's ssl module doesn't define."""
 
-TEMPORARY = ("No cluster leader", "No path to datacenter", "rpc error")
+BUSY = ("429 ", "503 ")
+"""The start of the library's messages for Consul's rate limits, and for servers that are unavailable."""
+
+TEMPORARY = (
+    # agent/structs/errors.go, agent/consul/rpc.go and agent/pool/pool.go in Consul 1.22
+    "No cluster leader",
+    "No path to datacenter",
+    "Remote DC has no server currently reachable",
+    "No known Consul servers",
+    "Not ready to serve consistent reads",
+    "Raft leader not found in server lookup mapping",
+    "please resubmit call for rechunking",
+    "rpc error",
+    # The mesh CA after a start or an election.
+    "CA has not finished initializing",
+    "CA is uninitialized",
+    # api.go in hashicorp/raft. A leader returns these errors directly, without "rpc error".
+    "node is not the leader",
+    "leadership lost while committing log",
+    "leadership transfer in progress",
+    "snapshot restored while committing log",
+    "timed out enqueuing operation",
+    "raft is already shutdown",
+)
+"""Parts of Consul's messages for errors that can end by themselves."""
+
 _ENVIRONMENT = threading.Lock()
 T = TypeVar("T")
 
@@ -262,13 +288,11 @@ class ConsulClient:
             raise NotFoundError(f"consul: {_get_message(error)}", scope=self._datacenter) from error
         except consul_base.ConsulException as error:
             text = _get_message(error)
-            if any(words in text for words in TEMPORARY):
+            if str(error).startswith(BUSY) or any(words in text for words in TEMPORARY):
                 raise UnreachableError(f"consul: {text}", scope=self._datacenter) from error
             raise RejectedError(text, scope=self._datacenter) from error
         except (urllib3.exceptions.HTTPError, OSError) as error:
-            raise UnreachableError(
-                "the Consul server did not respond", detail=type(error).__name__, scope=self._datacenter
-            ) from error
+            raise _create_transport_error(self._datacenter, error) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise MeshkitError(
                 "invalid response from the Consul server", detail=repr(error), scope=self._datacenter
@@ -285,7 +309,7 @@ class _HttpClient(consul_base.HTTPClient):  # type: ignore[misc]
     def __init__(self, port: int, ca_file: str) -> None:
         super().__init__("127.0.0.1", port, "https")
         self.base_uri = ""  # a connection pool needs paths instead of URLs
-        context = ssl.create_default_context(cafile=ca_file)
+        context = verify_like_go(ssl.create_default_context(cafile=ca_file))
         context.verify_flags = ssl.VerifyFlags(context.verify_flags | NO_CHECK_TIME)
         self._pool = urllib3.HTTPSConnectionPool(self.host, port, maxsize=CONNECTIONS, ssl_context=context)
 
@@ -326,6 +350,14 @@ class _HttpClient(consul_base.HTTPClient):  # type: ignore[misc]
 
 class _UnknownTokenError(UnreachableError):
     """The ACL token does not exist yet. Callers that wait for Consul retry, as for an unreachable server."""
+
+
+def _create_transport_error(datacenter: str, error: Exception) -> UnreachableError:
+    cause = error.args[0] if error.args else None
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        text = f"can't verify the Consul server's certificate: {cause.verify_message}"
+        return UnreachableError(text, scope=datacenter)
+    return UnreachableError("the Consul server did not respond", detail=type(error).__name__, scope=datacenter)
 
 
 def _check_and_set(index: int | None) -> list[tuple[str, str]]:

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
+from meshkit.kubernetes import kubectl
 from meshkit.platforms.catalog import get_catalog
 
 DEADLINE_S = 30.0
@@ -138,7 +139,7 @@ def _run(context: str, argv: list[str], environment: Mapping[str, str], *, inter
         _end(process, group=not interactive)
         raise UnreachableError(
             f"credential plugin {Path(argv[0]).name} did not finish within {limit:g} s",
-            hint=f"run the plugin with kubectl to see what it waits for: kubectl --context {context} get namespaces",
+            hint=f"run the plugin with kubectl to see what it waits for: {kubectl(context)} get namespaces",
             scope=context,
         ) from error
     except BaseException:
@@ -208,7 +209,7 @@ def _create_error(context: str, program: str, what: str, err: str, hint: str = "
 
 def _get_login_command(context: str, program: str) -> str:
     known = get_catalog().plugins.get(Path(program).name)
-    return known.login if known else f"kubectl --context {context} get namespaces"
+    return known.login if known else f"{kubectl(context)} get namespaces"
 
 
 def _redact(text: str) -> str:

@@ -15,7 +15,7 @@ from typing import Any, Self
 import websocket
 
 from meshkit.backends import kube_errors
-from meshkit.backends.channel import PodChannel, has_buffered_data
+from meshkit.backends.channel import KeepAlive, PodChannel, has_buffered_data
 from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
 
 PROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
@@ -35,11 +35,13 @@ class Exec:
         self._channel = pod_channel
         self._context, self._pod = pod_channel.context, pod_channel.pod
         self._connection: Any = None
+        self._keep_alive = KeepAlive(None)
         self._stderr = ""
 
     def __enter__(self) -> Self:
         """Start the command."""
         self._connection = self._channel.connect(PROTOCOLS)
+        self._keep_alive = KeepAlive(self._connection)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -75,6 +77,7 @@ class Exec:
         Return an empty value if the command writes nothing for POLL_S.
         """
         while self._wait(until, stopped):
+            self._keep_alive.postpone()
             try:
                 opcode, frame = self._connection.recv_data_frame(control_frame=True)
             except (websocket.WebSocketException, OSError) as error:
@@ -105,6 +108,7 @@ class Exec:
                 detail=self._stderr,
                 scope=self._context,
             )
+        self._keep_alive.ping_if_due()
         ready = select.poll()  # select() fails for file descriptors from 1024
         ready.register(self._connection.sock, select.POLLIN)
         return has_buffered_data(self._connection) or bool(ready.poll(1000 * min(POLL_S, left)))
@@ -123,7 +127,7 @@ class Exec:
         why = f" ({type(error).__name__})" if error else ""
         return UnreachableError(
             f"lost the connection to pod {self._pod}{why}",
-            hint=kube_errors.CHECK_POD.format(self._context),
+            hint=kube_errors.create_pod_hint(self._context),
             detail=self._stderr.strip(),
             scope=self._context,
         )

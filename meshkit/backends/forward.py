@@ -77,7 +77,7 @@ class Forward:
     def get(self, where: str, path: str) -> tuple[int, str]:
         """Send one HTTP GET as ``Kube.pod_get`` describes. ``where`` names the port and the pod in errors."""
         tunnel, scope = _Tunnel(self._channel.connect(PROTOCOLS)), self._channel.context
-        hint = kube_errors.CHECK_POD.format(scope)
+        hint = kube_errors.create_pod_hint(scope)
         with _connect(tunnel) as connection:
             try:
                 return _request(_create_client(connection, kube_errors.READ_S), path)
@@ -126,6 +126,7 @@ class _Tunnel:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._opened: set[int] = set()
+        self.keep_alive = channel.KeepAlive(connection)
         self.failure = ""
 
     def fileno(self) -> int:
@@ -189,8 +190,10 @@ def _relay(local: socket.socket, tunnel: _Tunnel) -> None:
         selector.register(local, selectors.EVENT_READ)
         selector.register(tunnel, selectors.EVENT_READ)
         while True:
-            ready = {tunnel} if tunnel.pending() else {key.fileobj for key, _ in selector.select()}
+            wait_s = tunnel.keep_alive.ping_if_due()
+            ready = {tunnel} if tunnel.pending() else {key.fileobj for key, _ in selector.select(wait_s)}
             if tunnel in ready:
+                tunnel.keep_alive.postpone()
                 received = tunnel.read()
                 if received is None:
                     return

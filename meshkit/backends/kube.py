@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import math
 import threading
-import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict
@@ -19,7 +18,7 @@ from urllib.parse import urlencode
 
 import urllib3
 
-from meshkit.backends import forward, kube_errors, kube_lists, kubeconfig
+from meshkit.backends import forward, kube_errors, kube_lists, kubeconfig, retry_after
 from meshkit.backends.base import Execution, Manifest, Permission, Ref, Reply
 from meshkit.backends.channel import PodChannel
 from meshkit.backends.exec import Exec
@@ -28,12 +27,6 @@ from meshkit.backends.kube_paths import build_path
 from meshkit.errors import MeshkitError, NotFoundError, UnreachableError
 
 FIELD_MANAGER = "meshkit"
-BUSY_TRIES, BUSY_S = 8, 0.5
-"""BUSY_TRIES is the number of retries after a 429 with Retry-After, and BUSY_S the seconds between them.
-
-API servers return 429 when they are overloaded or have a new CRD.
-"""
-
 OK_BELOW = 300
 TIMEOUT = urllib3.Timeout(connect=kube_errors.CONNECT_S, read=kube_errors.READ_S)
 
@@ -51,7 +44,7 @@ class KubeClient:
         """Load the kubeconfig context. ``person`` is whether the login may prompt the user."""
         self._context = context
         self._configuration, self._login = kubeconfig.load(context, kubeconfig_path, person=person)
-        self._pool: urllib3.PoolManager = kubeconfig.pool(self._configuration)
+        self._pool: urllib3.PoolManager = kubeconfig.pool(self._context, self._configuration)
         self._authorizing = threading.Lock()
 
     @property
@@ -192,7 +185,7 @@ class KubeClient:
         """Return the current Authorization header. Renew expired tokens and certificates, in one thread at a time."""
         with self._authorizing:
             if self._login and self._login.apply(self._configuration):
-                self._pool = kubeconfig.pool(self._configuration)
+                self._pool = kubeconfig.pool(self._context, self._configuration)
             settings = self._configuration.auth_settings().values()
         return {s["key"]: s["value"] for s in settings if s["in"] == "header" and s["value"]}
 
@@ -208,12 +201,7 @@ class KubeClient:
 
     def _send(self, method: str, path: str, body: Any = None, **options: Any) -> urllib3.BaseHTTPResponse:
         """Send a request with the options of ``_request``. Raise MeshkitError for an error status."""
-        response = self._request(method, path, body, **options)
-        for _ in range(BUSY_TRIES):
-            if response.status != kube_errors.TOO_MANY or "Retry-After" not in response.headers:
-                break
-            time.sleep(BUSY_S)
-            response = self._request(method, path, body, **options)
+        response = retry_after.send_patiently(lambda: self._request(method, path, body, **options))
         if response.status >= OK_BELOW:
             raise self._status_error(response, f"{method} {path}")
         return response

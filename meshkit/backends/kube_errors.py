@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import ssl
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -12,13 +13,12 @@ from urllib3 import exceptions
 from websocket import WebSocketBadStatusException
 
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.kubernetes import kubectl
 
 CONNECT_S, READ_S = 5.0, 15.0
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND, CONFLICT, SERVER_ERROR = 401, 403, 404, 409, 500
 GONE, TOO_MANY, UNAVAILABLE = 410, 429, 503
-TEMPORARY = frozenset({TOO_MANY, 502, UNAVAILABLE, 504})
-LOG_IN = "log in again, then check access: kubectl --context {} get namespaces"
-CHECK_POD = "check that the pod still exists: kubectl --context {} get pods -A"
+TEMPORARY = frozenset({GONE, 502, UNAVAILABLE, 504})
 CHECK_SERVER = "check the server address in the kubeconfig: kubectl config view"
 MAX_TEXT_LENGTH = 200
 TIMEOUT = re.compile(r"timeout=([\d.]+)")
@@ -30,6 +30,16 @@ After a timeout in the TLS handshake, the message contains the connect timeout.
 
 class ExpiredError(UnreachableError):
     """The API server has discarded the version of a list that a ``continue`` token refers to (HTTP 410)."""
+
+
+def create_login_hint(context: str) -> str:
+    """Return the hint for credentials that don't work."""
+    return f"log in again, then check access: {kubectl(context)} get namespaces"
+
+
+def create_pod_hint(context: str) -> str:
+    """Return the hint for a pod that can't be reached."""
+    return f"check that the pod still exists: {kubectl(context)} get pods -A"
 
 
 def create_status_error(
@@ -44,14 +54,22 @@ def create_status_error(
     if status == UNAUTHORIZED:
         expired = _get_expiry(client_certificate)
         why = f"the client certificate expired on {expired}" if expired else "the API server rejected the credentials"
-        return ForbiddenError(why, hint=LOG_IN.format(context), scope=context)
+        return ForbiddenError(why, hint=create_login_hint(context), scope=context)
     if status == FORBIDDEN and _is_terminating(answer):
         hint = "wait until the namespace is deleted, then run the command again"
         return MeshkitError("the namespace is being deleted", hint=hint, detail=text, scope=context)
     if status == FORBIDDEN:
         return ForbiddenError(text, hint="ask a cluster administrator to allow this request", scope=context)
-    if status in (*TEMPORARY, GONE) or (status == SERVER_ERROR and "etcdserver" in reason):
-        hint = f"check that the cluster is healthy: kubectl --context {context} get nodes"
+    return _create_server_error(context, status, text)
+
+
+def _create_server_error(context: str, status: int, text: str) -> MeshkitError:
+    """Return an UnreachableError if a later request can succeed, and otherwise a MeshkitError."""
+    if status == TOO_MANY:
+        hint = "run the command again later, or ask a cluster administrator to raise your limit of requests"
+        return UnreachableError("the API server is busy", hint=hint, detail=text, scope=context)
+    if status in TEMPORARY or (status == SERVER_ERROR and "etcdserver" in text):
+        hint = f"check that the cluster is healthy: {kubectl(context)} get nodes"
         return (ExpiredError if status == GONE else UnreachableError)(text, hint=hint, scope=context)
     return MeshkitError(text, scope=context)
 
@@ -83,15 +101,21 @@ def create_transport_error(context: str, host: str, error: exceptions.HTTPError)
     return UnreachableError(message, hint=hint, detail=detail, scope=context)
 
 
-def create_channel_error(context: str, pod: str, client_certificate: str | None, error: Exception) -> MeshkitError:
+def create_channel_error(
+    context: str, host: str, pod: str, client_certificate: str | None, error: Exception
+) -> MeshkitError:
     """Return the error for a WebSocket to a pod that could not be opened."""
     if isinstance(error, WebSocketBadStatusException):
         request = f"the connection to pod {pod}"
+        status, body = error.status_code, error.resp_body or b""
         # API servers return 500 if they can't reach the kubelet, and kubelets do if the pod is not running.
-        status = UNAVAILABLE if error.status_code == SERVER_ERROR else error.status_code
-        return create_status_error(context, status, error.resp_body or b"", request, client_certificate)
+        if status == SERVER_ERROR and b"container not found" not in body:
+            status = UNAVAILABLE
+        return create_status_error(context, status, body, request, client_certificate)
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return _create_tls_error(context, host, str(error))
     text = f"can't connect to pod {pod} ({type(error).__name__})"
-    return UnreachableError(text, hint=CHECK_POD.format(context), scope=context)
+    return UnreachableError(text, hint=create_pod_hint(context), scope=context)
 
 
 def create_response_error(context: str, host: str, body: bytes) -> MeshkitError:
@@ -117,8 +141,9 @@ def _create_tls_error(context: str, host: str, text: str) -> UnreachableError:
     elif "CERTIFICATE_VERIFY_FAILED" in text:
         message = "the API server's certificate is not signed by the CA in the kubeconfig"
         hint = "download the kubeconfig again, because the cluster may have been re-created"
+        detail = _shorten(text)
     elif "ALERT" in text.upper() and any(words in text.upper() for words in ("CERTIFICATE", "UNKNOWN_CA")):
-        message, hint = "the API server rejected the client certificate in the kubeconfig", LOG_IN.format(context)
+        message, hint = "the API server rejected the client certificate in the kubeconfig", create_login_hint(context)
     else:
         message, hint, detail = f"the TLS handshake with {host} failed", CHECK_SERVER, _shorten(text)
     return UnreachableError(message, hint=hint, detail=detail, scope=context)

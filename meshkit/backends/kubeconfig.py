@@ -13,12 +13,13 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+import urllib3
 import yaml
 from kubernetes import client as kubernetes_client
 from kubernetes import config as kubernetes_config
 from kubernetes.config.kube_config import KubeConfigLoader, KubeConfigMerger
 
-from meshkit.backends import proxy
+from meshkit.backends import proxy, tls
 from meshkit.backends.credential_plugin import Login
 from meshkit.backends.kubeconfig_entries import DEFAULT, read_contexts
 from meshkit.errors import MeshkitError, UsageError
@@ -55,12 +56,22 @@ def load(context: str, kubeconfig: str | None, *, person: bool = True) -> tuple[
         raise UsageError("the kubeconfig entry is invalid", hint=CHECK, detail=repr(error), scope=context) from error
 
 
-def pool(configuration: Any) -> Any:
-    """Return a connection pool with the configuration's TLS and proxy settings."""
+def pool(context: str, configuration: Any) -> Any:
+    """Return a connection pool with the configuration's TLS and proxy settings, or raise UsageError."""
     without_proxy = copy.copy(configuration)
     without_proxy.proxy = None
-    direct = kubernetes_client.ApiClient(without_proxy).rest_client.pool_manager
-    return proxy.create_pool(configuration.proxy, direct.connection_pool_kw) if configuration.proxy else direct
+    options = kubernetes_client.ApiClient(without_proxy).rest_client.pool_manager.connection_pool_kw
+    # With these files, urllib3 would change the shared TLS context for each connection.
+    options = {name: value for name, value in options.items() if name not in ("ca_certs", "cert_file", "key_file")}
+    try:
+        if configuration.host.startswith("https:"):  # loading the default certificates takes 60 ms
+            options["ssl_context"] = tls.create_context(configuration)
+        if (configuration.proxy or "").startswith("https:"):
+            options["proxy_ssl_context"] = tls.create_context(configuration)
+    except OSError as error:
+        text = "can't load the CA or the client certificate of the kubeconfig"
+        raise UsageError(text, hint=CHECK, detail=str(error), scope=context) from error
+    return proxy.create_pool(configuration.proxy, options) if configuration.proxy else urllib3.PoolManager(**options)
 
 
 def _load(context: str, files: str, *, person: bool) -> tuple[Any, Login | None]:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import socket
+import time
 from pathlib import Path
 
 import pytest
+from websocket import ABNF
 
-from fakes.servers import CertificateFiles, api_server, kubeconfig, raw_server, status
+from fakes.servers import CertificateFiles, api_server, kubeconfig, pod_server, raw_server, status
 from meshkit.backends import channel
 from meshkit.backends.kube import KubeClient
 from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
@@ -56,7 +58,7 @@ def test_connection_times_out(tmp_path: Path, authority: CertificateFiles, monke
 def test_untrusted_server_is_rejected(tmp_path: Path, authority: CertificateFiles) -> None:
     (tmp_path / "other").mkdir()
     other = CertificateFiles(tmp_path / "other", "other")
-    with api_server(other.issue("server"), {}) as url, pytest.raises(UnreachableError, match="can't connect"):
+    with api_server(other.issue("server"), {}) as url, pytest.raises(UnreachableError, match="not signed"):
         start(tmp_path, url, authority)
 
 
@@ -67,3 +69,14 @@ def test_redirect_gets_no_credentials(tmp_path: Path, authority: CertificateFile
         with api_server(authority.issue("server"), answers) as server, pytest.raises(UnreachableError):
             start(tmp_path, server, authority)
     assert connections == []
+
+
+def test_quiet_command_sends_pings(
+    tmp_path: Path, authority: CertificateFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(channel, "PING_S", 0.01)
+    frames = iter([b"", ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, b"\1late\n").format()])
+    with pod_server(authority.issue("server"), bytes, pinged=lambda: next(frames, b"")) as url:
+        client = KubeClient("aks", kubeconfig(tmp_path / "kubeconfig", url, authority.certificate, token="t"))
+        with client.exec("pod", "consul", "agent", ("sleep", "600")) as execution:
+            assert next(execution.lines(time.monotonic() + 10, lambda: False)).endswith(b"late")

@@ -210,3 +210,16 @@ def test_pod_get_times_out(tmp_path: Path, authority: CertificateFiles, monkeypa
         with pytest.raises(UnreachableError, match=r"port 9100 of pod pod did not respond within 0\.05 s"):
             request(client(tmp_path, url, authority))
         released.set()
+
+
+def test_quiet_forward_sends_pings(
+    tmp_path: Path, authority: CertificateFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(channel, "PING_S", 0.01)
+    frames = iter([b"", b"", ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, b"\0late").format()])
+    with (
+        pod_server(authority.issue("server"), bytes, pinged=lambda: next(frames, b"")) as url,
+        client(tmp_path, url, authority).forward("pod", "consul", 80).connection(10) as connection,
+    ):
+        connection.settimeout(10)
+        assert connection.recv(100) == b"late"

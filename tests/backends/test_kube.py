@@ -13,6 +13,7 @@ import urllib3
 
 from fakes.servers import CertificateFiles, api_server, kubeconfig, raw_server, status
 from meshkit.backends import kube as kube_module
+from meshkit.backends import retry_after
 from meshkit.backends.base import Permission, Ref
 from meshkit.backends.kube import KubeClient
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError, UsageError
@@ -88,29 +89,38 @@ def test_expired_client_certificate_is_reported_with_date(tmp_path: Path, author
 
 
 @pytest.mark.parametrize(
-    ("refusals", "well"), [pytest.param(3, True, id="for a moment"), pytest.param(99, False, id="for ever")]
+    ("code", "refusals", "header", "waits"),
+    [
+        pytest.param(429, 2, "8", [8, 8], id="seconds"),
+        pytest.param(503, 1, "2", [2], id="a server that shuts down"),
+        pytest.param(429, 1, "Sun, 06 Nov 1994 08:49:37 GMT", [1], id="a date in the past"),
+        pytest.param(429, 1, "soon", [1], id="an invalid header"),
+        pytest.param(429, 3, "8", [8, 8], id="more than the limit in total"),
+        pytest.param(429, 99, "0", [1] * 20, id="no wait, forever"),
+        pytest.param(429, 1, "3600", [], id="more than the limit at once"),
+        pytest.param(429, 1, "", [], id="no header"),
+    ],
 )
-def test_busy_server_is_retried(
-    tmp_path: Path,
-    authority: CertificateFiles,
-    monkeypatch: pytest.MonkeyPatch,
-    refusals: int,
-    well: bool,  # noqa: FBT001 - a parameter of the test
+def test_busy_server_is_retried_as_it_asks(  # noqa: PLR0913, PLR0917 - a table
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int, refusals: int, header: str, waits: list[float]
 ) -> None:
-    monkeypatch.setattr(kube_module, "BUSY_S", 0.0)
-    busy = [status(429, "storage is (re)initializing")] * refusals
+    authority, slept = CertificateFiles(tmp_path), list[float]()
+    monkeypatch.setattr(retry_after, "sleep", slept.append)
+    busy = [status(code, "storage is (re)initializing")] * refusals
 
     class Answers(dict[str, tuple[int, str]]):
         def get(self, *key: Any) -> Any:
             return busy.pop() if busy else super().get(*key)
 
-    with api_server(authority.issue("server"), Answers(VERSION)) as url:
+    with api_server(authority.issue("server"), Answers(VERSION), retry_after=header) as url:
         kube = client(tmp_path, url, authority)
-        if well:
-            assert kube.version().startswith("v1.")
+        if len(waits) == refusals:
+            assert kube.version() == "v1.34.4"
         else:
-            assert isinstance(failure(kube), UnreachableError)
-    assert len(busy) == (0 if well else refusals - 1 - kube_module.BUSY_TRIES)
+            error = failure(kube)
+            assert (type(error), error.text) == (UnreachableError, "the API server is busy")
+    assert slept == waits
+    assert len(busy) == max(0, refusals - len(waits) - 1)
 
 
 def test_refused_connection_is_unreachable(tmp_path: Path, authority: CertificateFiles) -> None:

@@ -10,7 +10,7 @@ import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from ipaddress import ip_address
 from pathlib import Path
@@ -23,17 +23,17 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from websocket import ABNF
 
-TOO_MANY = 429
 FRAME_BYTES = 32 * 1024
 REDIRECTS = range(300, 400)
 DAY = dt.timedelta(days=1)
 
 
 class CertificateFiles:
-    """A CA and its certificates as PEM files in a folder."""
+    """A CA and its certificates as PEM files in a folder. Older clusters have no ``key_identifiers``."""
 
-    def __init__(self, folder: Path, name: str = "ca") -> None:
+    def __init__(self, folder: Path, name: str = "ca", *, key_identifiers: bool = True) -> None:
         self._folder = folder
+        self._has_key_identifiers = key_identifiers
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         self._number = 0
@@ -70,9 +70,11 @@ class CertificateFiles:
             .not_valid_before(now - 30 * DAY)
             .not_valid_after(now + ends_in)
             .add_extension(x509.BasicConstraints(ca=authority, path_length=None), critical=True)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
+        if self._has_key_identifiers:
+            issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
+            builder = builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+            builder = builder.add_extension(issuer, critical=False)
         if authority:
             usage = x509.KeyUsage(
                 digital_signature=True,
@@ -104,12 +106,13 @@ def api_server(
     *,
     client_ca: Path | None = None,
     knows: Callable[[str], bool] = lambda _: True,
+    retry_after: str = "",
 ) -> Iterator[str]:
     """Run an HTTPS server with a fixed response for each path, and yield its URL.
 
     For a redirect, the response in ``answers`` is the new location. With ``client_ca``, the server requires a client
     certificate. ``knows`` is called with the Authorization header or with the common name in the client certificate. If
-    it returns False, the server returns status 401.
+    it returns False, the server returns status 401. All responses have ``retry_after`` as their header Retry-After.
     """
 
     class Handler(BaseHTTPRequestHandler):
@@ -118,8 +121,8 @@ def api_server(
             if not knows(self.headers.get("Authorization") or _common_name(self.connection)):
                 code, body = status(401, "Unauthorized")
             self.send_response(code)
-            if code == TOO_MANY:
-                self.send_header("Retry-After", "1")
+            if retry_after:
+                self.send_header("Retry-After", retry_after)
             if code in REDIRECTS:
                 self.send_header("Location", body)
             self.send_header("Content-Length", str(len(body)))
@@ -143,6 +146,35 @@ def api_server(
         yield url
 
 
+class _WebSocketHandler(BaseHTTPRequestHandler):
+    """The server's side of a WebSocket to a pod."""
+
+    def _accept(self) -> None:
+        key = self.headers["Sec-WebSocket-Key"] + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
+        self.send_response(101)
+        self.send_header("Upgrade", "websocket")
+        self.send_header("Connection", "Upgrade")
+        self.send_header("Sec-WebSocket-Accept", base64.b64encode(hashlib.sha1(key.encode()).digest()).decode())  # noqa: S324
+        self.send_header("Sec-WebSocket-Protocol", self.headers["Sec-WebSocket-Protocol"].split(",")[0])
+        self.end_headers()
+        for channel in (0, 1):
+            self._send(bytes((channel, 0x35, 0x21)))
+
+    def _send(self, payload: bytes) -> None:
+        self.wfile.write(ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, payload).format())
+
+    def _received(self, pinged: Callable[[], bytes]) -> bytes:
+        """Return the payload of a WebSocket frame of less than 126 bytes, or nothing after the last frame."""
+        while (head := self.rfile.read(6))[:1] == bytes((0x80 | ABNF.OPCODE_PING,)):
+            self.wfile.write(ABNF(1, 0, 0, 0, ABNF.OPCODE_PONG, 0, b"").format() + pinged())
+        if len(head) < 6:
+            return b""
+        return bytes(ABNF.mask(head[2:], self.rfile.read(head[1] & 0x7F)))
+
+    def log_message(self, *_: Any) -> None:
+        """Disable the request log."""
+
+
 @contextmanager
 def pod_server(
     certificate: tuple[Path, Path],
@@ -150,27 +182,20 @@ def pod_server(
     *,
     opening: Callable[[], None] = lambda: None,
     ending: bytes | None = None,
+    pinged: Callable[[], bytes] = bytes,
 ) -> Iterator[str]:
     """Run an API server that forwards connections to a pod's port, and yield its URL.
 
     ``answer`` returns the response to each piece of data. An empty response closes the connection. ``opening`` is
     called before the server accepts a port forward. With ``ending``, the server sends these frames after the first
-    response and closes the connection.
+    response and closes the connection. ``pinged`` returns the frames to send after a ping.
     """
 
-    class Handler(BaseHTTPRequestHandler):
+    class Handler(_WebSocketHandler):
         def do_GET(self) -> None:
             opening()
-            key = self.headers["Sec-WebSocket-Key"] + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
-            self.send_response(101)
-            self.send_header("Upgrade", "websocket")
-            self.send_header("Connection", "Upgrade")
-            self.send_header("Sec-WebSocket-Accept", base64.b64encode(hashlib.sha1(key.encode()).digest()).decode())  # noqa: S324
-            self.send_header("Sec-WebSocket-Protocol", self.headers["Sec-WebSocket-Protocol"])
-            self.end_headers()
-            for channel in (0, 1):
-                self._send(bytes((channel, 0x35, 0x21)))
-            while (piece := self._received()) and (said := answer(piece[1:])):
+            self._accept()
+            while (piece := self._received(pinged)) and (said := answer(piece[1:])):
                 for begin in range(0, len(said), FRAME_BYTES):
                     self._send(b"\0" + said[begin : begin + FRAME_BYTES])
                 if ending is not None:
@@ -178,22 +203,15 @@ def pod_server(
             self.wfile.write(ending or b"")
             self.close_connection = True
 
-        def _send(self, payload: bytes) -> None:
-            self.wfile.write(ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, payload).format())
+    with serve_https(Handler, certificate) as url:
+        yield url
 
-        def _received(self) -> bytes:
-            """Return the payload of a WebSocket frame of less than 126 bytes, or nothing after the last frame."""
-            if len(head := self.rfile.read(6)) < 6:
-                return b""
-            return bytes(ABNF.mask(head[2:], self.rfile.read(head[1] & 0x7F)))
 
-        def log_message(self, *_: Any) -> None:
-            """Disable the request log."""
-
+def serve_https(handler: type[BaseHTTPRequestHandler], certificate: tuple[Path, Path]) -> AbstractContextManager[str]:
+    """Run an HTTPS server with a request handler. The context manager returns the server's URL."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(*certificate)
-    with _serving(Handler, context) as url:
-        yield url
+    return _serving(handler, context)
 
 
 @contextmanager

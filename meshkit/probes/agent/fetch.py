@@ -47,6 +47,16 @@ class ServerVerification(NamedTuple):
     server_name: str = ""
 
 
+def trust_ca(path: str, server_name: str = "") -> ServerVerification:
+    """Return a verification with the CA in a file. Raise OSError if the file is missing or invalid.
+
+    Accept certificates without key identifiers, as Go does. Older clusters have them, and Python 3.13 rejects them.
+    """
+    context = ssl.create_default_context(cafile=path)
+    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
+    return ServerVerification(context, server_name)
+
+
 class _Connection(http.client.HTTPConnection):
     """An HTTP or HTTPS connection. The name in the server's certificate may differ from the host."""
 
@@ -92,10 +102,8 @@ def request(  # noqa: PLR0913, most are keyword-only
         connection.request(method, where.path + (f"?{where.query}" if where.query else ""), body, dict(headers or {}))
         response = connection.getresponse()
         content = response.read(limit + 1)
-    except ValueError as error:  # the error message may contain a header with a token
-        raise UnreachableError(f"{method} {where.netloc}{where.path}: invalid HTTP request") from error
-    except (OSError, http.client.HTTPException) as error:
-        reason = "timed out" if monotonic() >= until else str(error) or type(error).__name__
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        reason = "timed out" if monotonic() >= until else _describe(error)
         raise UnreachableError(
             format_one_line(f"{method} {where.scheme}://{where.netloc}{where.path}: {reason}")
         ) from error
@@ -107,6 +115,14 @@ def request(  # noqa: PLR0913, most are keyword-only
     if monotonic() >= until:  # the closed connection may look like the end of the body
         raise UnreachableError(f"{method} {where.netloc}{where.path}: timed out")
     return FetchResult(response.status, content)
+
+
+def _describe(error: Exception) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):  # which is also a ValueError
+        return f"can't verify the server's certificate: {error.verify_message}"
+    if isinstance(error, ValueError):  # its message may contain a header with a token
+        return "invalid HTTP request"
+    return str(error) or type(error).__name__
 
 
 def _shut_down(connection: Any) -> None:

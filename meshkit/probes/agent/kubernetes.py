@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import json
 import os
-import ssl
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.probes.agent import config
-from meshkit.probes.agent.fetch import FetchResult, ServerVerification, request
+from meshkit.probes.agent.fetch import FetchResult, request, trust_ca
 from meshkit.probes.reasons import format_one_line
 
 TIMEOUT_S = 5.0
@@ -52,7 +51,7 @@ class ConfigMapClient:
         headers = {"Accept": "application/json", "Content-Type": "application/json"}
         try:
             headers["Authorization"] = f"Bearer {(self._account / 'token').read_text().strip()}"
-            trust = ServerVerification(ssl.create_default_context(cafile=str(self._account / "ca.crt")))
+            trust = trust_ca(str(self._account / "ca.crt"))
         except (OSError, ValueError) as error:
             raise UnreachableError(format_one_line(f"can't read the service account: {error}")) from error
         body = json.dumps(item).encode() if item else None

@@ -7,7 +7,6 @@ probes that need one fail with ``no_identity``.
 from __future__ import annotations
 
 import os
-import ssl
 from datetime import datetime
 from pathlib import Path
 from time import time
@@ -16,7 +15,7 @@ from urllib.parse import quote
 
 from meshkit.errors import ForbiddenError, UnreachableError
 from meshkit.probes.agent import config
-from meshkit.probes.agent.fetch import ServerVerification, request
+from meshkit.probes.agent.fetch import request, trust_ca
 from meshkit.probes.identity import CERTIFICATE, KEY, ROOTS
 from meshkit.probes.reasons import format_one_line
 
@@ -62,7 +61,7 @@ def _fetch_roots(settings: config.CertificateSource) -> str:
 def _request(settings: config.CertificateSource, path: str) -> dict[str, Any]:
     headers = {}
     try:
-        trust = ServerVerification(ssl.create_default_context(cafile=settings.ca), settings.server_name)
+        trust = trust_ca(settings.ca, settings.server_name)
         if settings.token_file:
             headers["X-Consul-Token"] = Path(settings.token_file).read_text(encoding="utf-8").strip()
     except (OSError, ValueError) as error:

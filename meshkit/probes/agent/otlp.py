@@ -47,7 +47,8 @@ def _metric(family: MetricFamily, times: dict[str, str]) -> dict[str, Any]:
         data["aggregationTemporality"] = CUMULATIVE
     if family.kind == "counter":
         data["isMonotonic"] = True
-    unit = "s" if family.name.endswith("_seconds") else "1"
+    # Prometheus would add _ratio to the names of gauges with the unit "1".
+    unit = "s" if family.name.endswith("_seconds") else ""
     kind = "sum" if family.kind == "counter" else family.kind
     return {"name": family.name, "description": family.help, "unit": unit, kind: data}
 

@@ -159,6 +159,16 @@ def test_otlp_has_same_values_as_exposition() -> None:
     assert histogram["sum"] == pytest.approx(0.07)
 
 
+def test_otlp_units_keep_names_in_prometheus() -> None:
+    # Prometheus adds each unit to the name, unless the name already contains the unit.
+    metrics = Metrics("aks")
+    metrics.add(result(Series("aks", "eks", "web", "mesh"), 0.07))
+    (resource,) = otlp.create_request(metrics.families(), 100.0, 160.0, ())["resourceMetrics"]
+    units = {metric["name"]: metric["unit"] for metric in resource["scopeMetrics"][0]["metrics"]}
+    assert (units["probe_success"], units["probe_duration_seconds"]) == ("", "s")
+    assert {unit for name, unit in units.items() if not name.endswith("_seconds")} == {""}
+
+
 @contextmanager
 def collector(status: int) -> Iterator[tuple[str, list[Any]]]:
     """Start a fake OpenTelemetry collector. Return its URL and the received bodies."""
