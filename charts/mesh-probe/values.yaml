@@ -24,7 +24,7 @@ upstreams: []
 annotations: ""
 networkPolicies:
   enabled: true
-  # Addresses of the API server's pod proxy, unless it runs in kube-system or on the pod's node: [10.0.0.0/16]
+  # Has no effect, because meshkit reaches the pod through port forwards.
   apiServerCIDRs: []
 # For each of the two Envoys.
 resources:

@@ -31,7 +31,7 @@ seccompProfile:
 {{- end }}
 
 {{/*
-Upstreams listen on all addresses of the pod: on the pod's address for the API server's pod proxy, and on loopback for port
+Upstreams listen on all addresses of the pod: on the pod's address for the probes of CronJobs, and on loopback for port
 forwards. The NetworkPolicy limits connections to the pod's address.
 */}}
 {{- define "probe.sidecar" -}}

@@ -1,8 +1,7 @@
 {{- if .Values.networkPolicies.enabled }}
 # Connections to upstream ports use this probe's identity, so other pods may only connect to the sidecar's listener, which
-# applies intentions. The API server's pod proxy may use the upstream ports. On some managed clusters, it connects from a pod
-# in kube-system. On other clusters, apiServerCIDRs can contain its addresses. Port forwards need no rule. The API server
-# and monitoring namespaces may also connect to the agent's port, which only serves results.
+# applies intentions. meshkit uses port forwards, which need no rule. Monitoring may also connect to the agent's port, which
+# only serves results. Some clouds run their metrics collectors in kube-system.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -16,20 +15,12 @@ spec:
   ingress:
     - ports:
         - {port: 20000, protocol: TCP}
-    {{- if or .Values.upstreams .Values.agent.enabled }}
+    {{- if .Values.agent.enabled }}
     - from:
         - namespaceSelector:
             matchLabels: {kubernetes.io/metadata.name: kube-system}
-        {{- range .Values.networkPolicies.apiServerCIDRs }}
-        - ipBlock: {cidr: {{ . }}}
-        {{- end }}
       ports:
-        {{- range .Values.upstreams }}
-        - {port: {{ .port }}, protocol: TCP}
-        {{- end }}
-        {{- if .Values.agent.enabled }}
         - {port: {{ include "probe.agentPort" . }}, protocol: TCP}
-        {{- end }}
     {{- end }}
     {{- if and .Values.agent.enabled .Values.upstreams }}
     # A CronJob's probes use this pod's sidecar.
