@@ -44,6 +44,18 @@ FINAL_ANSWERS = (
 )
 """Parts of error messages from registries, with hints. An immediate retry would fail too."""
 
+MEMORY_VALUES = {
+    ("server", "consul"): "values.server",
+    ("mesh-gateway", "mesh-gateway"): "values.meshGateway",
+    ("connect-injector", "sidecar-injector"): "values.connectInject",
+    ("webhook-cert-manager", "webhook-cert-manager"): "values.webhookCertManager",
+    ("server-acl-init", "server-acl-init-job"): "values.global.acls",
+    ("mesh-probe", "echo"): "probe",
+    ("mesh-probe", "sidecar"): "probe",
+    ("mesh-probe", AGENT_CONTAINER): "probe.agent",
+}
+"""The keys in mesh.yaml that contain the resources of a container, by its pod's component or app, and its name."""
+
 _ANSWER = re.compile(
     r'.*(?: desc = |(?:unpack image|resolve reference) "[^"]*": |failed to (?:do request|copy): )', re.DOTALL
 )
@@ -110,13 +122,22 @@ def check_container(
         return PodProblem(f"pod {name}: can't create container {status['name']}: {message or reason}", hint, FINAL_S)
     ended = state.get("terminated") or (status.get("lastState") or {}).get("terminated") or {}
     if ended.get("exitCode") and "running" not in state:
-        why = f"exit code {ended['exitCode']}" + (" (OOMKilled)" if ended.get("reason") == "OOMKilled" else "")
+        why = f"exit code {ended['exitCode']}"
+        if ended.get("reason") == "OOMKilled":
+            why, hint = f"{why} (OOMKilled)", _create_memory_hint(pod, status["name"])
         log = kube.logs(name, pod["metadata"]["namespace"], status["name"], lines=5)
         log = log.strip().rpartition("\n")[2].strip()  # Consul's errors end with empty lines
         cause = log or ended.get("message")  # a container that could not start has no log
         text = f"pod {name}: container {status['name']} crashed with {why}" + (f": {cause}" if cause else "")
         return PodProblem(text, hint, restarts=int(status.get("restartCount") or 0))
     return None
+
+
+def _create_memory_hint(pod: Manifest, container: str) -> str:
+    labels = pod["metadata"].get("labels") or {}
+    if key := MEMORY_VALUES.get((labels.get("component", labels.get("app", "")), container)):
+        return f"raise {key}.resources.limits.memory in mesh.yaml, then apply the file: meshkit federate -f mesh.yaml"
+    return f"raise the memory limit of container {container}"
 
 
 def _create_image_problem(

@@ -215,3 +215,21 @@ def test_latest_event_explains_pending_pod(reason: str) -> None:
 )
 def test_other_pods_have_no_problem(status: dict[str, Any]) -> None:
     assert find_problem(FakeCluster("aks"), DC, create_pod(status)) is None
+
+
+@pytest.mark.parametrize(
+    ("labels", "container", "hint"),
+    [
+        ({"component": "connect-injector"}, "sidecar-injector", "raise values.connectInject.resources.limits.memory"),
+        ({"app": "mesh-probe"}, "sidecar", "raise probe.resources.limits.memory"),
+        ({"component": "server"}, "backup", "raise the memory limit of container backup"),
+    ],
+)
+def test_hint_for_oom_kill_names_limit(labels: dict[str, str], container: str, hint: str) -> None:
+    ended = {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}
+    pod = create_pod(wait_for("CrashLoopBackOff", "back-off", lastState=ended))
+    pod["status"]["containerStatuses"][0]["name"] = container
+    pod["metadata"]["labels"] = labels
+    cluster = FakeCluster("aks")
+    cluster.put(pod)
+    assert find(pod, cluster).hint.startswith(hint)
