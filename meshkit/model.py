@@ -135,6 +135,8 @@ class GatewayState:
     ready: int = 0
     desired: int = 0
     resolved: tuple[str, ...] = ()
+    exposed_at: str = ""
+    """A public address of the load balancer, if the gateways must be internal."""
 
 
 @dataclass(frozen=True)

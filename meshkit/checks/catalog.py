@@ -7,6 +7,7 @@ ALL_CHECKS = (
     *trust.CHECKS,
     *servers.CHECKS,
     *gateways.CHECKS,
+    gateways.EXPOSURE,
     *wan.CHECKS,
     *settings.CHECKS,
     *failover.CHECKS,

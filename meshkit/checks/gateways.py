@@ -49,6 +49,23 @@ def _find_outdated_address(state: FederationState) -> Iterator[Violation]:
             yield Violation(dc.name, text)
 
 
+def _find_exposed(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if dc.gateway.exposed_at:
+            yield Violation(dc.name, f"{dc.name}: the load balancer has the public address {dc.gateway.exposed_at}")
+
+
+EXPOSURE = Check(
+    "gateway_public",
+    "gateways",
+    "no internal mesh gateway has a public address",
+    "delete the load balancer, and create an internal one with another address: {kubectl} delete service "
+    "meshkit-mesh-gateway && meshkit federate",
+    _find_exposed,
+    "cluster",
+)
+"""Not in CHECKS, because waiting doesn't change the address, and it must not block the rotation of secrets."""
+
 CHECKS = (
     Check(
         "gateway_address_missing",

@@ -12,9 +12,10 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from meshkit.consul import internal_gateway
 from meshkit.kubernetes import Manifest, load_balancer_address
 from meshkit.model import Datacenter
-from meshkit.platforms.catalog import get_catalog
+from meshkit.platforms.catalog import get_catalog, get_platform
 
 OPTIONS = "meshkit.dev/gateway"
 """The annotation that stores the user's options. meshkit compares it to detect changed options."""
@@ -43,21 +44,39 @@ def is_hostname(found: str) -> bool:
 
 
 def service_annotations(datacenter: Datacenter, service: Manifest | None) -> dict[str, str]:
-    """Return the annotations for the mesh gateway's public Service.
+    """Return the annotations for the mesh gateway's public Service. Raise MeshkitError if it must not be created.
 
     Annotations that configure the load balancer are set when the Service is created and not changed later, because
-    clouds may replace the load balancer and its address.
+    clouds may replace the load balancer and its address. Those that make it internal are always set.
     """
-    held = _annotations(service)
-    balancer = get_catalog().load_balancers.get(datacenter.load_balancer)
-    usual: dict[str, str] = {}
-    if balancer:
-        reached = (balancer.internal or {}) if datacenter.gateway_internal else balancer.public
-        usual = {**balancer.annotations, **reached}
-    if service is not None:
-        usual = {key: held[key] for key in usual if key in held}
+    if problem := internal_gateway.find_problem(datacenter, exists=service is not None):
+        raise problem
+    catalog = get_catalog()
+    internal = internal_gateway.get_annotations(datacenter) if datacenter.gateway_internal else {}
+    if service is None:
+        usual = _get_usual_annotations(datacenter, datacenter.load_balancer) | internal
+    else:
+        # The Service can be from another controller of the platform than the one that meshkit would choose today.
+        platform, held = get_platform(datacenter.platform), _annotations(service)
+        balancers = (datacenter.load_balancer, *(platform.balancers if platform else ()))
+        keys = (*internal, *(key for name in balancers for key in _get_usual_annotations(datacenter, name)))
+        usual = {key: held[key] for key in keys if key in held}
+        usual |= {key: value for key, value in internal.items() if key in catalog.internal_annotations}
     options = format_options(datacenter)
     return {**usual, **datacenter.gateway_annotations, **({OPTIONS: options} if options else {})}
+
+
+def _get_usual_annotations(datacenter: Datacenter, name: str) -> dict[str, str]:
+    balancer = get_catalog().load_balancers.get(name)
+    return {**balancer.annotations, **({} if datacenter.gateway_internal else balancer.public)} if balancer else {}
+
+
+def get_service_class(datacenter: Datacenter, service: Manifest | None) -> str:
+    """Return the Service's ``loadBalancerClass``, or an empty string. The field of an existing Service can't change."""
+    if service is not None:
+        return str(service["spec"].get("loadBalancerClass") or "")
+    balancer = get_catalog().load_balancers.get(datacenter.load_balancer)
+    return balancer.service_class if balancer else ""
 
 
 def format_options(datacenter: Datacenter) -> str:

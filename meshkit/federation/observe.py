@@ -12,7 +12,7 @@ from datetime import datetime
 from itertools import permutations
 
 from meshkit.backends.base import Consul, Kube, Manifest, Ref
-from meshkit.consul import acl, config_entries, failover, gateway, images
+from meshkit.consul import acl, config_entries, failover, gateway, images, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
@@ -129,6 +129,7 @@ def _read_gateway(context: Context, kube: Kube, dc: Datacenter) -> GatewayState:
         deployment.get("status", {}).get("readyReplicas", 0),
         deployment["spec"].get("replicas", 0),
         context.resolve(address) if gateway.is_hostname(address) else (address,) if address else (),
+        internal_gateway.find_public_address(service, context.resolve) if dc.gateway_internal else "",
     )
 
 

@@ -55,6 +55,20 @@ class Platform:
 
 
 @dataclass(frozen=True)
+class Feature:
+    """A feature that only some clusters of a platform have. ``platforms.yaml`` explains the fields."""
+
+    key: str
+    group: str
+    crd: str = ""
+    deployment: str = ""
+    node_prefix: str = ""
+    nodes: str = ""
+    adds_nodes: bool = False
+    storage: str = ""
+
+
+@dataclass(frozen=True)
 class LoadBalancer:
     """A load balancer for Services. ``internal`` is None if it does not support internal addresses."""
 
@@ -63,8 +77,10 @@ class LoadBalancer:
     public: Mapping[str, str]
     address_type: Literal["address", "hostname"]
     internal: Mapping[str, str] | None = None
-    group: str = ""
+    feature: str = ""
+    service_class: str = ""
     holds_node_ports: bool = False
+    no_address: str = ""
 
 
 @dataclass(frozen=True)
@@ -75,11 +91,12 @@ class DnsSetting:
     config: str = ""
     contains: str = ""
     manager: str = ""
-    group: str = ""
+    feature: str = ""
     object: str = ""
     field: str = ""
     format: Literal["corefile", "stub-domains", "servers", ""] = ""
     log: str = "-n kube-system logs -l k8s-app=kube-dns"
+    limit: str = ""
     enable: str = ""
     disable: str = ""
 
@@ -101,7 +118,9 @@ class Catalog:
     dns: Sequence[DnsSetting]
     plugins: Mapping[str, Plugin]
     providers: Mapping[str, str]
-    autoscalers: Sequence[str]
+    features: Mapping[str, Feature]
+    internal_annotations: Mapping[str, str]
+    refusals: Mapping[str, str]
 
 
 @cache
@@ -115,7 +134,9 @@ def get_catalog() -> Catalog:
         dns=tuple(DnsSetting(key, **entry) for key, entry in content["dns"].items()),
         plugins={key: Plugin(**entry) for key, entry in content["plugins"].items()},
         providers=content["providers"],
-        autoscalers=content["autoscalers"],
+        features={key: Feature(key, **entry) for key, entry in content["features"].items()},
+        internal_annotations=content["internal_annotations"],
+        refusals=content["refusals"],
     )
 
 
@@ -128,6 +149,12 @@ def get_title(key: str) -> str:
     """Return a platform's display name, or Kubernetes if the key is unknown."""
     found = get_platform(key)
     return found.title if found else "Kubernetes"
+
+
+def find_refusal_hint(message: str, namespace: str) -> str:
+    """Return the hint for an API server's error that comes from a platform's admission policy, or an empty string."""
+    hint = next((hint for part, hint in get_catalog().refusals.items() if part in message), "")
+    return hint.replace("NAMESPACE", namespace or "NAMESPACE")
 
 
 def _create_platform(key: str, entry: dict[str, Any]) -> Platform:

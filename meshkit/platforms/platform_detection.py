@@ -38,11 +38,11 @@ def detect_platform(cluster: ClusterAttributes) -> Platform | None:
     return min(ranks, key=lambda each: each[0], default=(0, None))[1]
 
 
-def detect_load_balancer(found: Platform | None, groups: Collection[str]) -> LoadBalancer | None:
+def detect_load_balancer(found: Platform | None, features: Collection[str]) -> LoadBalancer | None:
     """Return the cluster's load balancer, or None if its platform has none."""
     balancers = get_catalog().load_balancers
     keys: Iterable[str] = found.balancers if found else ("any",)
-    return next((balancers[key] for key in keys if not balancers[key].group or balancers[key].group in groups), None)
+    return next((balancers[key] for key in keys if balancers[key].feature in ("", *features)), None)
 
 
 def detect_region(nodes: Sequence[Manifest], found: Platform | None) -> str:

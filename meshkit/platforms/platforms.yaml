@@ -12,7 +12,7 @@
 #     contexts    regular expressions for context names, with the cluster's name in the group "name"
 #     plugins     credential plugins
 #   region, zone  node labels
-#   balancers     keys of load_balancers. The first one whose API group exists in the cluster is used.
+#   balancers     keys of load_balancers. The first one whose feature the cluster has is used.
 #   storage       hint for clusters without a default StorageClass
 #   node          the smallest node type that has room for Consul
 #   chart         the default chart, if it is not the official one
@@ -22,7 +22,6 @@
 #   light_chart, no_load_balancer   notes for users of the light chart, and for clusters without a load balancer
 #   injector_rule    hint to let the API server reach the official chart's injector. CONTEXT is the kubeconfig context.
 #   api_server_rule  hint to let pods of the primary reach this cluster's API server
-# autoscalers: API groups of node autoscalers.
 # plugins: credential plugins, with hints to install them and to log in.
 # providers: auth providers that Kubernetes 1.26 removed, with hints to replace them.
 platforms:
@@ -36,7 +35,7 @@ platforms:
     region: topology.kubernetes.io/region
     zone: topology.kubernetes.io/zone
     balancers: [any]
-    storage: "make a class of the platform's CSI driver the default, such as gp3-csi or managed-csi: oc get storageclass"
+    storage: "make a class of the platform's CSI driver the default, such as gp3-csi or managed-csi"
     node: worker nodes with 4 vCPU and 16 GiB
     values: {global: {openshift: {enabled: true}}}
     permissions: [securitycontextconstraints.security.openshift.io]
@@ -75,7 +74,7 @@ platforms:
     region: topology.kubernetes.io/region
     zone: topology.kubernetes.io/zone
     balancers: [gcp]
-    storage: "kubectl annotate storageclass standard-rwo storageclass.kubernetes.io/is-default-class=true"
+    storage: use standard-rwo
     node: e2-standard-2 (2 vCPU, 8 GiB)
     injector_rule: "add a firewall rule with the network, source range and target tag of the rule gke-CLUSTER-*-master:
       gcloud compute firewall-rules create consul-injector --allow tcp:8080 --network NETWORK --source-ranges RANGE
@@ -91,7 +90,7 @@ platforms:
     region: topology.kubernetes.io/region
     zone: topology.kubernetes.io/zone
     balancers: [azure]
-    storage: "kubectl annotate storageclass managed-csi storageclass.kubernetes.io/is-default-class=true"
+    storage: use managed-csi
     node: Standard_D2s_v5 (2 vCPU, 8 GiB)
     injector_rule: "allow TCP 8080 to pods from the API server's subnet, or without VNet integration from the pods
       konnectivity-agent in kube-system, in your network security groups and NetworkPolicies"
@@ -120,8 +119,8 @@ platforms:
     fixed_consul: true
     storage: "re-create the lab: run meshkit lab down, then meshkit lab up"
     node: a lab node
-    injector_rule: &open "turn off the lab's firewall: meshkit lab up CONTEXT --no-firewall"
-    api_server_rule: *open
+    injector_rule: "open the port in the lab's firewall: meshkit lab up CONTEXT --open-port 8080"
+    api_server_rule: "open the lab's firewall: meshkit lab up CONTEXT --open-api-server"
   kind:
     title: kind
     markers:
@@ -161,47 +160,95 @@ platforms:
     storage: "install the Compute Engine PD CSI driver and make one of its classes the default"
     node: e2-standard-2 (2 vCPU, 8 GiB)
 
+# Features that only some clusters of a platform have. meshkit/federation/cluster_features.py detects them.
+#   group        an API group that the cluster must have. At most one of the next three fields must match too:
+#   crd          a CRD that must exist
+#   deployment   a label selector for a Deployment that must exist
+#   node_prefix  the start of the names of all nodes
+#   nodes        a label selector for nodes, for users who may not read the CRD
+#   adds_nodes   whether the cluster adds nodes for pending pods
+#   storage      hint for clusters without a default StorageClass, instead of the platform's. KUBECTL starts a command.
+features:
+  # helm uninstall leaves the controller's CRDs in the cluster.
+  aws-controller:
+    group: elbv2.k8s.aws
+    deployment: app.kubernetes.io/name=aws-load-balancer-controller
+  # The node monitoring agent adds the same group to ordinary EKS clusters.
+  # https://docs.aws.amazon.com/eks/latest/userguide/create-storage-class.html
+  eks-auto-mode:
+    group: eks.amazonaws.com
+    crd: nodeclasses.eks.amazonaws.com
+    nodes: eks.amazonaws.com/compute-type=auto
+    adds_nodes: true
+    storage: >-
+      create a default StorageClass, because EKS Auto Mode has none: echo '{"apiVersion": "storage.k8s.io/v1",
+      "kind": "StorageClass", "metadata": {"name": "auto-ebs", "annotations":
+      {"storageclass.kubernetes.io/is-default-class": "true"}}, "provisioner": "ebs.csi.eks.amazonaws.com",
+      "volumeBindingMode": "WaitForFirstConsumer", "parameters": {"type": "gp3", "encrypted": "true"}}'
+      | KUBECTL create -f -
+  # GKE Standard has the same group. An idle Autopilot cluster has no nodes.
+  gke-autopilot:
+    group: auto.gke.io
+    node_prefix: gk3-
+    adds_nodes: true
+  karpenter:
+    group: karpenter.sh
+    adds_nodes: true
+  openshift-dns:
+    group: operator.openshift.io
+
 # Controllers for Services of type LoadBalancer.
-#   group             the API group of the controller, if it is not always installed
+#   feature           the key in features, if the controller is not always installed
+#   service_class     the Service's loadBalancerClass, which keeps other controllers away
 #   annotations       annotations for every Service
 #   public, internal  additional annotations for public and internal load balancers
 #   address_type      the type of address in the Service's status
+#   no_address        hint for a Service that gets no address
 load_balancers:
   # https://kubernetes-sigs.github.io/aws-load-balancer-controller/latest/guide/service/annotations/
   # Load balancers are internal by default. With pods as targets, a gateway in the same VPC can reach its own load
-  # balancer, and no node ports are needed.
+  # balancer, and no node ports are needed. The controller reads "scheme" and the built-in provider reads "internal".
+  # Both get both, because the controller's webhook or the user's annotations can assign a Service to the other one.
   aws-controller:
-    group: elbv2.k8s.aws
+    feature: aws-controller
     annotations:
       service.beta.kubernetes.io/aws-load-balancer-type: external
       service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
       service.beta.kubernetes.io/aws-load-balancer-attributes: load_balancing.cross_zone.enabled=true
     public: {service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}
-    internal: {service.beta.kubernetes.io/aws-load-balancer-scheme: internal}
+    internal: &aws-internal
+      service.beta.kubernetes.io/aws-load-balancer-scheme: internal
+      service.beta.kubernetes.io/aws-load-balancer-internal: "true"
     address_type: hostname
-  # https://docs.aws.amazon.com/eks/latest/userguide/auto-configure-nlb.html: EKS sets the class eks.amazonaws.com/nlb.
+    no_address: "check that the AWS Load Balancer Controller is running, and that subnets have the tag
+      kubernetes.io/role/elb or kubernetes.io/role/internal-elb"
+  # https://docs.aws.amazon.com/eks/latest/userguide/auto-configure-nlb.html: "internal" is not supported.
   aws-auto-mode:
-    group: eks.amazonaws.com
+    feature: eks-auto-mode
+    service_class: eks.amazonaws.com/nlb
     annotations:
       service.beta.kubernetes.io/aws-load-balancer-nlb-target-type: ip
       service.beta.kubernetes.io/aws-load-balancer-attributes: load_balancing.cross_zone.enabled=true
     public: {service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}
     internal: {service.beta.kubernetes.io/aws-load-balancer-scheme: internal}
     address_type: hostname
+    no_address: &subnets "check that subnets have the tag kubernetes.io/role/elb or kubernetes.io/role/internal-elb"
   # https://cloud-provider-aws.sigs.k8s.io/service_controller/: "external" works only with the controller.
   aws-cloud-provider:
     annotations:
       service.beta.kubernetes.io/aws-load-balancer-type: nlb
       service.beta.kubernetes.io/aws-load-balancer-cross-zone-load-balancing-enabled: "true"
-    public: {}
-    internal: {service.beta.kubernetes.io/aws-load-balancer-internal: "true"}
+    public: {service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}
+    internal: *aws-internal
     address_type: hostname
+    no_address: *subnets
   # https://learn.microsoft.com/azure/aks/internal-lb
   azure:
     annotations: {}
     public: {}
     internal: {service.beta.kubernetes.io/azure-load-balancer-internal: "true"}
     address_type: address
+    no_address: "check the subscription's quota of IP addresses, and that the cluster's identity may use the subnet"
   # https://cloud.google.com/kubernetes-engine/docs/how-to/internal-load-balancing
   # and https://cloud.google.com/kubernetes-engine/docs/concepts/service-load-balancer
   gcp:
@@ -212,6 +259,7 @@ load_balancers:
       networking.gke.io/load-balancer-type: Internal
       networking.gke.io/internal-load-balancer-allow-global-access: "true"
     address_type: address
+    no_address: "check the project's quotas of IP addresses and forwarding rules"
   # https://docs.k3s.io/networking/networking-services: a pod on every node uses the node's port.
   servicelb:
     annotations: {}
@@ -224,19 +272,48 @@ load_balancers:
     public: {}
     address_type: address
 
+# Annotations that decide whether a load balancer is internal, with regular expressions for the values that make it so.
+# Users must set one of them for internal gateways if the cluster's entry in load_balancers has no "internal".
+internal_annotations:
+  service.beta.kubernetes.io/aws-load-balancer-scheme: internal
+  service.beta.kubernetes.io/aws-load-balancer-internal: 'true|0\.0\.0\.0/0'
+  service.beta.kubernetes.io/azure-load-balancer-internal: "true"
+  networking.gke.io/load-balancer-type: "[Ii]nternal"
+  service.beta.kubernetes.io/openstack-internal-load-balancer: "true"
+  service.beta.kubernetes.io/oci-load-balancer-internal: "true"
+  oci-network-load-balancer.oraclecloud.com/internal: "true"
+  service.beta.kubernetes.io/alibaba-cloud-loadbalancer-address-type: intranet
+  service.kubernetes.io/ibm-load-balancer-cloud-provider-ip-type: private
+  load-balancer.hetzner.cloud/disable-public-network: "true"
+  # Users choose the pool or the address themselves.
+  metallb.io/address-pool: .+
+  metallb.universe.tf/address-pool: .+
+  metallb.io/loadBalancerIPs: &private '(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+'
+  metallb.universe.tf/loadBalancerIPs: *private
+  kube-vip.io/loadbalancerIPs: *private
+  lbipam.cilium.io/ips: *private
+
+# Parts of the messages with which a platform's admission policies refuse objects, with hints.
+refusals:
+  # https://learn.microsoft.com/azure/aks/deployment-safeguards: enforced by default on AKS Automatic.
+  "[azurepolicy-": "exclude namespace NAMESPACE from Deployment Safeguards or from the Azure Policy assignment, and wait
+    until the change reaches the cluster. Also list the namespaces that are already excluded: az aks safeguards update
+    --resource-group GROUP --name CLUSTER --excluded-ns NAMESPACE"
+
 # Settings by which a cluster's DNS server forwards a zone to another server. The first one that fits is used.
 #   config           the ConfigMap in kube-system that must exist
 #   contains         a regular expression that its text must match
 #   manager          the field manager that must have applied it
-#   group            an API group that the cluster must have
+#   feature          the key of a feature that the cluster must have
 #   object, field    where the setting is. The object is KIND/NAME, in kube-system unless it is cluster-scoped.
 #   format           corefile, stub-domains or servers, see meshkit/federation/dns/zone.py
 #   log              kubectl's arguments to read the DNS server's log, if it is not in kube-system
+#   limit            hint for clusters in which the setting fits but has no effect
 #   enable, disable  commands for users, if the setting can't be changed through the Kubernetes API
 dns:
   # https://docs.redhat.com/en/documentation/openshift_container_platform/latest/html/networking_operators/dns-operator
   openshift:
-    group: operator.openshift.io
+    feature: openshift-dns
     object: dnses.v1.operator.openshift.io/default
     field: spec.servers
     format: servers
@@ -270,7 +347,7 @@ dns:
     format: corefile
   # https://docs.aws.amazon.com/eks/latest/userguide/auto-coredns.html: CoreDNS is not a pod, but a service on each node.
   eks-auto-mode:
-    group: eks.amazonaws.com
+    feature: eks-auto-mode
     enable: |-
       # Add this block to the Corefile of your NodeClass: https://docs.aws.amazon.com/eks/latest/userguide/auto-coredns.html
       {block}
@@ -278,7 +355,7 @@ dns:
   # https://docs.cloud.google.com/kubernetes-engine/docs/concepts/kube-dns: Autopilot uses Cloud DNS, which reaches only
   # addresses in the VPC network.
   gke-autopilot:
-    group: auto.gke.io
+    feature: gke-autopilot
     enable: |-
       kubectl --context {context} -n {namespace} expose service meshkit-dns --name meshkit-dns-internal --type LoadBalancer --protocol UDP --port 53 --target-port 8600 --labels app.kubernetes.io/managed-by=meshkit --overrides '{"metadata": {"annotations": {"networking.gke.io/load-balancer-type": "Internal"}}}'
       kubectl --context {context} -n {namespace} get service meshkit-dns-internal --watch    # until it has an external IP
@@ -292,12 +369,11 @@ dns:
     object: ConfigMap/kube-dns
     field: data.stubDomains
     format: stub-domains
+    limit: "if the cluster uses Cloud DNS, which can't reach a ClusterIP, follow the section Cloud DNS in
+      docs/guides/dns.md"
   other:
     enable: "# Forward the zone consul to {address} in the configuration of your DNS server."
     disable: "# Remove the zone consul from the configuration of your DNS server."
-
-# Karpenter, EKS in auto mode, GKE Autopilot.
-autoscalers: [karpenter.sh, eks.amazonaws.com, auto.gke.io]
 
 plugins:
   kubelogin:

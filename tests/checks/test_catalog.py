@@ -110,6 +110,11 @@ BROKEN = {
         "fail",
         "eks: the gateway's public Service is missing or has no address",
     ),
+    "gateway_public": (
+        lambda s: with_eks(s, gateway=replace(s.datacenters[1].gateway, exposed_at="52.0.0.1")),
+        "fail",
+        "eks: the load balancer has the public address 52.0.0.1",
+    ),
     "gateway_name_unresolved": (
         lambda s: with_eks(s, gateway=GatewayState("eks.example.com", 443, 1, 1)),
         "warn",
@@ -232,7 +237,7 @@ def test_hint_contains_context_of_first_violation(
 def test_hint_for_missing_service_names_its_own_cluster(healthy: FederationState) -> None:
     spoil, _, _ = BROKEN["remote_service_missing"]
     (result,) = check.run(spoil(healthy), [CHECKS["remote_service_missing"]])
-    assert result.hint.endswith("kubectl --context aks-context -n consul logs -l app=mesh-probe -c register")
+    assert result.hint.count("kubectl --context aks-context -n consul logs -l app=mesh-probe") == 1
 
 
 @pytest.mark.parametrize("code", [f for f in CHECKS if f != "api_server_unreachable"])

@@ -26,7 +26,7 @@ def mesh(world: FakeFederation) -> FakeFederation:
 def test_dns_commands(meshkit: Meshkit, mesh: FakeFederation) -> None:
     planned = meshkit("dns", "enable", "--dry-run")
     assert planned.code == 0, planned.err
-    assert "+    forward . ADDRESS" in planned.out.splitlines()
+    assert "+    forward . ADDRESS {" in planned.out.splitlines()
     assert dns.read_corefile(mesh.clusters["aks"]) == dns.COREFILE
 
     done = meshkit("dns", "enable")

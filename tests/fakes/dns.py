@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from functools import partial
 
@@ -47,7 +48,7 @@ def _look_up(cluster: FakeCluster) -> Iterator[bytes]:
     service = cluster.find(Ref("Service", DNS_SERVICE, "consul"))
     addresses = {USERS_ADDRESS, service["spec"]["clusterIP"] if service else ""} - {""}
     texts = [text for config in cluster.every("ConfigMap") for text in (config.get("data") or {}).values()]
-    resolves = any(f"forward . {address}\n" in text for address in addresses for text in texts)
+    resolves = any(re.search(rf"forward \. {re.escape(address)}\s", text) for address in addresses for text in texts)
     for probe in cluster.agents.requests[-1]["probes"]:
         summary = Summary(Series(**probe["series"]), 0.0, 1.0, {"ok" if resolves else "name_not_found": 1})
         yield json.dumps({"windows": [summary.as_json()]}).encode()

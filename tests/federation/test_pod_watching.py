@@ -112,6 +112,20 @@ def test_refused_pods_are_retried_once_and_reported(world: FakeFederation) -> No
     assert [list(new["metadata"]["annotations"]) for new in writes] == [[RETRY_ANNOTATION]]
 
 
+def test_refusal_of_deployment_safeguards_has_hint(world: FakeFederation) -> None:
+    cluster, metadata = world.clusters["aks"], {"name": "web", "namespace": "consul", "labels": {"app": "web"}}
+    job = cluster.put({"kind": "Job", "metadata": metadata})
+    message = (
+        'admission webhook "validation.gatekeeper.sh" denied the request: '
+        "[azurepolicy-k8sazurev2containerenforceprob-0e8a] Container <web> in your Pod <web> has no <livenessProbe>"
+    )
+    event = {"reason": "FailedCreate", "message": message}
+    cluster.put({"kind": "Event", "metadata": metadata, "involvedObject": {"kind": "Job", **job["metadata"]}, **event})
+    with pytest.raises(PodError) as raised:
+        world.context().wait("test", "aks", lambda: "not ready", timeout_s=SHOWN_S, pods={"aks": "app=web"})
+    assert raised.value.hint.endswith("--excluded-ns consul")
+
+
 def test_wait_continues_while_job_fills_quota(world: FakeFederation) -> None:
     cluster, metadata = world.clusters["aks"], {"name": "web", "namespace": "consul", "labels": {"app": "web"}}
     job = cluster.put({"kind": "Job", "metadata": metadata})

@@ -27,10 +27,10 @@ def test_platforms_are_complete(platform: Platform) -> None:
 
 
 @pytest.mark.parametrize("platform", KNOWN.platforms.values(), ids=lambda p: p.key)
-def test_only_last_load_balancer_has_no_group(platform: Platform) -> None:
-    # A load balancer without an API group fits every cluster, so meshkit would never use the ones after it.
-    groups = [KNOWN.load_balancers[key].group for key in platform.balancers]
-    assert all(groups[:-1])
+def test_only_last_load_balancer_has_no_feature(platform: Platform) -> None:
+    # A load balancer without a feature fits every cluster, so meshkit would never use the ones after it.
+    features = [KNOWN.load_balancers[key].feature for key in platform.balancers]
+    assert all(features[:-1])
 
 
 @pytest.mark.parametrize("balancer", KNOWN.load_balancers.values(), ids=lambda b: b.key)
@@ -68,4 +68,16 @@ def test_dns_settings_are_complete() -> None:
         assert bool(setting.object) == bool(setting.field) == bool(setting.format)
         assert bool(setting.enable) == bool(setting.disable)
         assert setting.object or setting.enable
-    assert [setting.key for setting in KNOWN.dns if not (setting.config or setting.group)] == [KNOWN.dns[-1].key]
+    assert [setting.key for setting in KNOWN.dns if not (setting.config or setting.feature)] == [KNOWN.dns[-1].key]
+
+
+def test_features_are_defined() -> None:
+    assert {each.feature for each in (*KNOWN.dns, *KNOWN.load_balancers.values())} <= {"", *KNOWN.features}
+    assert all(sum(map(bool, (f.crd, f.deployment, f.node_prefix))) <= 1 for f in KNOWN.features.values())
+
+
+@pytest.mark.parametrize("balancer", [b for b in KNOWN.load_balancers.values() if b.internal], ids=lambda b: b.key)
+def test_internal_annotations_are_recognized(balancer: LoadBalancer) -> None:
+    known = {key: value for key, value in (balancer.internal or {}).items() if key in KNOWN.internal_annotations}
+    assert known
+    assert all(re.fullmatch(KNOWN.internal_annotations[key], value) for key, value in known.items())

@@ -69,19 +69,21 @@ def test_detect_platform_prefers_api_server(signs: ClusterAttributes, key: str |
 
 
 @pytest.mark.parametrize(
-    ("node", "groups", "key", "address_type"),
+    ("node", "features", "key", "address_type"),
     [
-        pytest.param(nodes.EKS, {"elbv2.k8s.aws", "apps"}, "aws-controller", "hostname", id="EKS with the controller"),
-        pytest.param(nodes.EKS, {"eks.amazonaws.com"}, "aws-auto-mode", "hostname", id="EKS in auto mode"),
-        pytest.param(nodes.EKS, {"apps"}, "aws-cloud-provider", "hostname", id="EKS without either"),
-        pytest.param(nodes.AKS, {"apps"}, "azure", "address", id="AKS"),
-        pytest.param(nodes.GKE, {"apps"}, "gcp", "address", id="GKE"),
-        pytest.param(nodes.KUBEADM, {"apps"}, "any", "address", id="an unknown platform"),
+        pytest.param(
+            nodes.EKS, {"aws-controller", "eks-auto-mode"}, "aws-controller", "hostname", id="EKS with the controller"
+        ),
+        pytest.param(nodes.EKS, {"eks-auto-mode"}, "aws-auto-mode", "hostname", id="EKS in auto mode"),
+        pytest.param(nodes.EKS, set(), "aws-cloud-provider", "hostname", id="EKS without either"),
+        pytest.param(nodes.AKS, set(), "azure", "address", id="AKS"),
+        pytest.param(nodes.GKE, set(), "gcp", "address", id="GKE"),
+        pytest.param(nodes.KUBEADM, set(), "any", "address", id="an unknown platform"),
     ],
 )
-def test_detect_load_balancer_uses_api_groups(node: Manifest, groups: set[str], key: str, address_type: str) -> None:
+def test_detect_load_balancer_uses_features(node: Manifest, features: set[str], key: str, address_type: str) -> None:
     found = platform_detection.detect_load_balancer(
-        platform_detection.detect_platform(ClusterAttributes(groups, nodes=[node])), groups
+        platform_detection.detect_platform(ClusterAttributes(nodes=[node])), features
     )
     assert found
     assert (found.key, found.address_type) == (key, address_type)

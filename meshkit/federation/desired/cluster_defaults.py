@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from meshkit.consul.placement import get_placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
+from meshkit.federation.cluster_features import read_features
 from meshkit.federation.context import Context
-from meshkit.federation.preflight.capacity import Capacity, read_capacity
+from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
 from meshkit.model import Datacenter
 from meshkit.platforms import platform_detection
+from meshkit.platforms.catalog import get_catalog
 from meshkit.platforms.platform_detection import ClusterAttributes
 
 SERVERS, GATEWAYS = 3, 2
@@ -17,20 +20,28 @@ SERVERS, GATEWAYS = 3, 2
 
 
 def complete(context: Context, datacenter: Datacenter) -> Datacenter:
-    """Return the datacenter with its platform, load balancer and numbers of pods. Keep existing settings."""
-    if datacenter.load_balancer and datacenter.servers and datacenter.gateways:
+    """Return the datacenter with its platform, load balancer and numbers of pods.
+
+    Keep existing settings, except for a load balancer whose controller the cluster doesn't have.
+    """
+    stored = get_catalog().load_balancers.get(datacenter.load_balancer)
+    needed = stored.feature if stored else ""
+    if datacenter.load_balancer and datacenter.servers and datacenter.gateways and not needed:
         return datacenter
     try:
         kube = context.kube[datacenter.name]
-        nodes, groups = kube.list("Node"), kube.api_groups()
-        signs = ClusterAttributes(groups, kube.version(), nodes, kube.server, datacenter.context)
+        nodes, features = kube.list("Node", only=NODE_FIELDS), read_features(kube)
+        signs = ClusterAttributes(kube.api_groups(), kube.version(), nodes, kube.server, datacenter.context)
     except MeshkitError:
         return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
     platform = platform_detection.detect_platform(signs)
-    balancer = platform_detection.detect_load_balancer(platform, groups)
-    datacenter = _choose_numbers(context, datacenter, read_capacity(nodes, groups))
-    if datacenter.load_balancer:
+    balancer = platform_detection.detect_load_balancer(platform, features)
+    datacenter = _choose_numbers(context, datacenter, read_capacity(nodes, features))
+    if datacenter.load_balancer and needed in ("", *features):
         return datacenter
+    if needed:
+        text = f"the cluster has no load balancer controller {datacenter.load_balancer}"
+        context.observe(Note(f"{text}. An existing gateway keeps its load balancer", datacenter.name))
     return replace(
         datacenter,
         platform=platform.key if platform else "",
@@ -43,9 +54,13 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
 
     By default, several servers or gateways are used only if each can run on its own node.
     """
-    nodes = max(len(capacity.nodes), SERVERS if capacity.autoscaled else 0)
-    servers = datacenter.servers or (SERVERS if nodes >= SERVERS else 1)
-    gateways = datacenter.gateways or (GATEWAYS if nodes >= GATEWAYS else 1)
+    for_servers, for_gateways = (
+        max(len(capacity.find_nodes(get_placement(datacenter, part))), SERVERS if capacity.autoscaled else 0)
+        for part in ("server", "meshGateway")
+    )
+    servers = datacenter.servers or (SERVERS if for_servers >= SERVERS else 1)
+    gateways = datacenter.gateways or (GATEWAYS if for_gateways >= GATEWAYS else 1)
+    nodes = for_gateways if datacenter.servers else for_servers
     chosen = dict[str, str]()
     if not datacenter.servers:
         chosen["--servers"] = _format(servers, "Consul server")

@@ -10,6 +10,7 @@ from typing import Any, Literal
 from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.consul.names import DNS_SERVICE
 from meshkit.errors import ConflictError, MeshkitError
+from meshkit.federation.cluster_features import read_features
 from meshkit.federation.dns import zone
 from meshkit.federation.install.manifests import MANAGED
 from meshkit.model import Datacenter
@@ -63,7 +64,12 @@ class Configuration:
             return "manual"
         if self.current == self.disabled:
             return "disabled"
-        return "enabled" if self.address and self.current == self.enabled else "outdated"
+        return "enabled" if self.address and self.current in (self.enabled, zone.use_udp(self.enabled)) else "outdated"
+
+    @property
+    def needs_tcp(self) -> bool:
+        """Return whether meshkit's entry is correct, except that it forwards over UDP."""
+        return self.state == "enabled" and self.current != self.enabled
 
     @property
     def has_entry(self) -> bool:
@@ -79,8 +85,8 @@ def read(kube: Kube, dc: Datacenter) -> Configuration:
     service = kube.get(Ref("Service", DNS_SERVICE, dc.namespace))
     address = str(service["spec"]["clusterIP"]) if service else ""
     configs = _read_config_maps(kube)
-    groups = kube.api_groups()
-    setting = next(each for each in get_catalog().dns if _fits(each, configs, groups))
+    features = read_features(kube)
+    setting = next(each for each in get_catalog().dns if _fits(each, configs, features))
     blank = Configuration(setting, address)
     if not setting.object:
         return blank
@@ -100,11 +106,11 @@ def read(kube: Kube, dc: Datacenter) -> Configuration:
     return replace(blank, found=found, current=current, enabled=enabled, disabled=disabled, user_object=user_object)
 
 
-def write(kube: Kube, dc: Datacenter, *, enabled: bool) -> bool:
-    """Add or remove meshkit's entry. Return whether that changed anything."""
+def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False) -> bool:
+    """Add or remove meshkit's entry, which forwards over TCP unless ``udp`` is set. Return whether anything changed."""
     for _ in range(ATTEMPTS):
         seen = read(kube, dc)
-        value = seen.enabled if enabled else seen.disabled
+        value = (zone.use_udp(seen.enabled) if udp else seen.enabled) if enabled else seen.disabled
         if value == seen.current:
             return False
         try:
@@ -151,9 +157,9 @@ def _save(kube: Kube, seen: Configuration, value: Any) -> None:
         kube.patch(seen.ref, {"metadata": {"resourceVersion": version}, section: {key: value}})
 
 
-def _fits(setting: DnsSetting, configs: Mapping[str, Manifest], groups: Collection[str]) -> bool:
+def _fits(setting: DnsSetting, configs: Mapping[str, Manifest], features: Collection[str]) -> bool:
     """Return whether a DNS setting from ``platforms.yaml`` applies to a cluster."""
-    if setting.group and setting.group not in groups:
+    if setting.feature and setting.feature not in features:
         return False
     if not setting.config:
         return True

@@ -12,7 +12,7 @@ from functools import partial
 
 from meshkit.backends.base import Manifest, Ref
 from meshkit.changes import Change
-from meshkit.consul.names import DNS_PORT, DNS_SERVICE
+from meshkit.consul.names import CONSUL_RELEASE, DNS_PORT, DNS_SERVICE
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.context import Context
@@ -25,7 +25,7 @@ from meshkit.federation.probing.targets import ProbePlan
 from meshkit.kubernetes import kubectl
 from meshkit.model import Datacenter
 from meshkit.platforms.platform_detection import cluster_name
-from meshkit.probes.mechanisms.dns import DnsTarget
+from meshkit.probes.mechanisms.dns import SYSTEM, DnsTarget
 from meshkit.probes.probe import Probe, Series
 from meshkit.probes.reasons import OK, REASONS
 from meshkit.probes.summary import merge_summaries
@@ -61,16 +61,21 @@ def enable(context: Context, dc: Datacenter) -> str:
         return ""
     kube.apply(create_service(dc))
     found = configuration.read(kube, dc)
+    if found.needs_tcp:
+        _check_tcp(context, dc, found.address)
     commands = create_commands(context, dc, found, enabled=True)
     if commands and find_failure(context, dc):
         return commands
+    if commands and found.needs_tcp:
+        context.observe(Note(f"to forward names over TCP, run these commands:\n{commands}", dc.name))
     changed = not found.setting.enable and configuration.write(kube, dc, enabled=True)
     hint = f"read the log of the DNS server: {kubectl(dc.context)} {found.setting.log}"
+    hint = f"{found.setting.limit}. Otherwise, {hint}" if found.setting.limit else hint
     try:
         context.wait(TASK, dc.name, lambda: find_failure(context, dc), hint=hint)
     except MeshkitError:
         if changed:
-            configuration.write(kube, dc, enabled=False)
+            configuration.write(kube, dc, enabled=found.needs_tcp, udp=True)
             context.observe(Note(f"restored {found.name}", dc.name))
         if not before.address:
             kube.delete(Ref("Service", DNS_SERVICE, dc.namespace))
@@ -94,7 +99,8 @@ def disable(context: Context, dc: Datacenter) -> str:
 def create_commands(context: Context, dc: Datacenter, found: Configuration, *, enabled: bool) -> str:
     """Return the commands for a DNS server that meshkit can't configure, or an empty string if none are needed."""
     commands = found.setting.enable if enabled else found.setting.disable
-    if not commands or (found.state in ("enabled", "user-defined") if enabled else not found.has_entry):
+    is_enabled_now = found.state in ("enabled", "user-defined") and not found.needs_tcp
+    if not commands or (is_enabled_now if enabled else not found.has_entry):
         return ""
     fields = {
         "context": shlex.quote(dc.context),
@@ -114,8 +120,22 @@ def create_service(dc: Datacenter) -> Manifest:
     """Return the Service for the DNS port of Consul's servers."""
     ports = [{"name": f"dns-{p.lower()}", "protocol": p, "port": 53, "targetPort": DNS_PORT} for p in ("TCP", "UDP")]
     metadata = {"name": DNS_SERVICE, "namespace": dc.namespace, "labels": dict(MANAGED)}
-    spec = {"selector": {"app": "consul", "component": "server"}, "ports": ports}
+    # AKS's Deployment Safeguards refuse a selector that another Service has.
+    spec = {"selector": {"component": "server", "release": CONSUL_RELEASE}, "ports": ports}
     return {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}
+
+
+def _check_tcp(context: Context, dc: Datacenter, address: str) -> None:
+    """Raise MeshkitError if pods can't query Consul over TCP.
+
+    Check this before the switch to TCP, because lookups pass over UDP until the DNS server reloads its configuration.
+    """
+    context.wait(
+        TASK,
+        dc.name,
+        lambda: find_failure(context, dc, server=address, transport="tcp"),
+        hint=f"allow TCP {DNS_PORT} from all pods to Consul's servers. Until then, the DNS server keeps using UDP",
+    )
 
 
 def _check_user_object(context: Context, dc: Datacenter, name: str) -> None:
@@ -129,11 +149,12 @@ def _check_user_object(context: Context, dc: Datacenter, name: str) -> None:
     context.observe(Note(f"{name} already forwards names under .consul; nothing changed", dc.name))
 
 
-def find_failure(context: Context, source: Datacenter) -> str:
+def find_failure(context: Context, source: Datacenter, *, server: str = SYSTEM, transport: str = "udp") -> str:
     """Look up a name of each datacenter from the mesh probe's pod. Return the first failure, or an empty string."""
     names = {f"consul.service.{dc.name}.consul": dc.name for dc in context.federation.datacenters}
+    target = partial(DnsTarget, server=server, transport=transport)
     probes = tuple(
-        Probe(name, Series(source.name, dc, "consul", "dns"), DnsTarget(f"{name}."), timeout_s=LOOKUP_TIMEOUT_S)
+        Probe(name, Series(source.name, dc, "consul", "dns"), target(f"{name}."), timeout_s=LOOKUP_TIMEOUT_S)
         for name, dc in names.items()
     )
     windows, missing = runs.collect_windows(context, ProbePlan({source.name: probes}), RunLength(count=1))

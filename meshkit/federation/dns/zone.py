@@ -21,6 +21,9 @@ SERVER = "meshkit"
 BYTE_ORDER_MARK = "\ufeff"
 """The byte order mark, which CoreDNS accepts only at the start of a file."""
 
+_OVER_TCP = " {\n        force_tcp\n    }"
+"""The options of the plugin forward. Firewalls between nodes, as in terraform-aws-eks, allow UDP only on port 53."""
+
 _BLOCK = re.compile(rf"{BEGIN}\b.*?{END}\b[^\n]*\n?", re.DOTALL)
 _STUB_DOMAIN = re.compile(rf'^{{"{DOMAIN}" : \[[^]]*\]}}$|"{DOMAIN}" : \[[^]]*\],? ')
 """Matches meshkit's entry in JSON. JSON has no comments, so a space before the colon marks the entry."""
@@ -36,9 +39,14 @@ def create_block(address: str, corefile: str = "") -> str:
     port = _ROOT_PORT.search(corefile)
     return (
         f"{BEGIN}: meshkit dns disable removes this block\n"
-        f"{DOMAIN}{port[1] if port else ''} {{\n    errors\n    cache 5\n    forward . {address}\n}}\n"
+        f"{DOMAIN}{port[1] if port else ''} {{\n    errors\n    cache 5\n    forward . {address}{_OVER_TCP}\n}}\n"
         f"{END}\n"
     )
+
+
+def use_udp(setting: Any) -> Any:
+    """Return a setting in which meshkit's server block forwards over UDP, as earlier versions of meshkit wrote it."""
+    return _BLOCK.sub(lambda block: block[0].replace(_OVER_TCP, ""), setting) if isinstance(setting, str) else setting
 
 
 def edit_corefile(text: str | None, address: str, corefile: str) -> str | None:

@@ -73,8 +73,11 @@ def _layout(datacenter: Datacenter) -> dict[str, object]:
 def create_gateway_service(datacenter: Datacenter, found: Manifest | None, *, early: bool = False) -> Manifest:
     """Create the mesh gateway's public Service. ``found`` is the existing Service, if any.
 
-    With ``early``, pods get traffic before they are ready.
+    With ``early``, pods get traffic before they are ready. Raise MeshkitError if an internal load balancer could
+    become public.
     """
+    if found and gateway.needs_new_load_balancer(datacenter, found):
+        found = None
     spec: dict[str, object] = {
         "type": "LoadBalancer",
         "selector": {"app": "consul", "component": "mesh-gateway"},
@@ -87,6 +90,8 @@ def create_gateway_service(datacenter: Datacenter, found: Manifest | None, *, ea
             }
         ],
     }
+    if service_class := gateway.get_service_class(datacenter, found):
+        spec["loadBalancerClass"] = service_class
     if early:
         spec["publishNotReadyAddresses"] = True
     if datacenter.gateway_source_ranges:

@@ -14,6 +14,7 @@ from meshkit.errors import ForbiddenError, NotFoundError
 from meshkit.federation.install.pod_problems import FINAL_S, PENDING_S, PodProblem, read_events
 from meshkit.kubernetes import get_condition, has_condition, kubectl
 from meshkit.model import Datacenter
+from meshkit.platforms.catalog import find_refusal_hint
 
 REFUSED = "FailedCreate"
 RETRY_ANNOTATION = "meshkit.dev/retried-at"
@@ -72,6 +73,8 @@ def _find_answer(kube: Kube, ref: Ref, workload: Manifest) -> str:
 def _create_problem(kube: Kube, datacenter: Datacenter, ref: Ref, answer: str) -> PodProblem:
     text = f"{ref} can't create pods: {answer.partition('is forbidden: ')[2] or answer}"
     command = kubectl(datacenter.context, ref.namespace)
+    if hint := find_refusal_hint(answer, ref.namespace):
+        return PodProblem(text, hint, FINAL_S)
     for parts, advice in FINAL_ANSWERS:
         if any(part in answer for part in parts):
             is_final = not any(_is_ending(pod) for pod in kube.list("Pod", ref.namespace))

@@ -8,17 +8,20 @@ pending.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from kubernetes.utils import quantity as kubernetes_quantity
 
+from meshkit.consul import placement
+from meshkit.consul.placement import OS_LABEL, Placement
 from meshkit.consul.values import count_injectors, get_value
 from meshkit.kubernetes import Manifest
 from meshkit.model import Datacenter, Federation
 from meshkit.platforms.catalog import get_catalog
 
-_KEEP_OUT = frozenset({"NoSchedule", "NoExecute"})
+NODE_FIELDS = ("metadata.name", "metadata.labels", "spec", "status.allocatable")
+"""The fields of nodes that preflight reads. The other fields, such as the lists of images, are much larger."""
 
 LIGHT = {"server": ("100m", "200Mi"), "meshGateway": ("100m", "128Mi")}
 OFFICIAL = {
@@ -42,6 +45,7 @@ class PodRequests:
     cpu: float
     memory: float
     spread: bool = False
+    placement: Placement = field(default_factory=Placement)
 
 
 @dataclass(frozen=True)
@@ -51,23 +55,30 @@ class NodeCapacity:
     name: str
     cpu: float
     memory: float
+    labels: Mapping[str, str] = field(default_factory=dict)
+    taints: Sequence[Manifest] = ()
 
 
 @dataclass(frozen=True)
 class Capacity:
-    """The nodes that accept ordinary pods. ``autoscaled`` is whether the cluster adds nodes for pending pods."""
+    """The Linux nodes that are not cordoned. ``autoscaled`` is whether the cluster adds nodes for pending pods."""
 
     nodes: tuple[NodeCapacity, ...] = ()
     autoscaled: bool = False
 
+    def find_nodes(self, *placements: Placement) -> tuple[NodeCapacity, ...]:
+        """Return the nodes that accept a pod with at least one of the placements."""
+        return tuple(node for node in self.nodes if any(each.accepts(node.labels, node.taints) for each in placements))
+
     def fits(self, requests: PodRequests) -> bool:
-        """Return whether a node is large enough for one of the pods."""
-        return any(node.cpu >= requests.cpu and node.memory >= requests.memory for node in self.nodes)
+        """Return whether a node that accepts the pods is large enough for one of them."""
+        nodes = self.find_nodes(requests.placement)
+        return any(node.cpu >= requests.cpu and node.memory >= requests.memory for node in nodes)
 
 
-def read_capacity(nodes: Sequence[Manifest], groups: Collection[str]) -> Capacity:
-    """Return the capacity of the nodes. ``groups`` are the cluster's API groups, which reveal an autoscaler."""
-    autoscaled = any(group in groups for group in get_catalog().autoscalers)
+def read_capacity(nodes: Sequence[Manifest], features: Collection[str]) -> Capacity:
+    """Return the capacity of the nodes. ``features`` are the keys of the cluster's features in ``platforms.yaml``."""
+    autoscaled = any(get_catalog().features[key].adds_nodes for key in features)
     return Capacity(tuple(_read_node(node) for node in nodes if _accepts_pods(node)), autoscaled)
 
 
@@ -82,7 +93,11 @@ def list_pod_requests(federation: Federation, datacenter: Datacenter) -> tuple[P
     parts = [
         _read_requests(part, counts.get(part, 1), usual, datacenter, federation) for part, usual in requests.items()
     ]
-    return (*parts, PodRequests("probe", 1, parse_quantity(PROBE[0]), parse_quantity(PROBE[1])))
+    cpu, memory = map(parse_quantity, PROBE)
+    return (
+        *parts,
+        PodRequests("probe", 1, cpu, memory, placement=placement.get_placement(datacenter, placement.PROBE)),
+    )
 
 
 def parse_quantity(quantity: Any) -> float:
@@ -98,7 +113,8 @@ def _read_requests(
 ) -> PodRequests:
     requests = dict(zip(("cpu", "memory"), usual, strict=True)) | _get_mapping(datacenter, f"{part}.resources.requests")
     spread = federation.official and part == "server" and "affinity" not in _get_mapping(datacenter, part)
-    return PodRequests(part, count, parse_quantity(requests["cpu"]), parse_quantity(requests["memory"]), spread)
+    cpu, memory = parse_quantity(requests["cpu"]), parse_quantity(requests["memory"])
+    return PodRequests(part, count, cpu, memory, spread, placement.get_placement(datacenter, part))
 
 
 def _get_mapping(datacenter: Datacenter, path: str) -> dict[str, Any]:
@@ -110,15 +126,18 @@ def _get_mapping(datacenter: Datacenter, path: str) -> dict[str, Any]:
 def _read_node(node: Manifest) -> NodeCapacity:
     given = (node.get("status") or {}).get("allocatable") or {}
     return NodeCapacity(
-        str(node["metadata"]["name"]), parse_quantity(given.get("cpu", 0)), parse_quantity(given.get("memory", 0))
+        str(node["metadata"]["name"]),
+        parse_quantity(given.get("cpu", 0)),
+        parse_quantity(given.get("memory", 0)),
+        node["metadata"].get("labels") or {},
+        (node.get("spec") or {}).get("taints") or (),
     )
 
 
 def _accepts_pods(node: Manifest) -> bool:
-    """Return whether a node runs Linux, is not cordoned and has no NoSchedule or NoExecute taint."""
+    """Return whether a node runs Linux and is not cordoned."""
     spec, labels = node.get("spec") or {}, node["metadata"].get("labels") or {}
-    tainted = any(taint.get("effect") in _KEEP_OUT for taint in spec.get("taints") or ())
-    return not (spec.get("unschedulable") or tainted or labels.get("kubernetes.io/os", "linux") != "linux")
+    return not spec.get("unschedulable") and labels.get(OS_LABEL, "linux") == "linux"
 
 
 def sum_requests(wanted: Sequence[PodRequests]) -> Iterator[tuple[str, float]]:

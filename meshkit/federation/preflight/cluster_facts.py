@@ -8,18 +8,30 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
 from meshkit.backends.base import Clock, Kube, Manifest, Permission, Ref
+from meshkit.consul import gateway
 from meshkit.consul.images import get_server_version
 from meshkit.consul.names import GATEWAY_SERVICE, LEGAL_NAME, SERVER_SELECTOR
 from meshkit.consul.resources import GROUP
 from meshkit.consul.values import get_value
 from meshkit.errors import ForbiddenError, MeshkitError
+from meshkit.federation.cluster_features import read_features
 from meshkit.federation.install.manifests import FEDERATION_CONFIGMAP
-from meshkit.federation.preflight.capacity import Capacity, read_capacity
+from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
 from meshkit.kubernetes import kubectl
 from meshkit.model import LIGHT_CHART, Datacenter
 from meshkit.platforms.catalog import get_platform
 
 DEFAULT_CLASS = "storageclass.kubernetes.io/is-default-class"
+
+SERVICE_FIELDS = (
+    "metadata.name",
+    "metadata.namespace",
+    "spec.type",
+    "spec.clusterIP",
+    "spec.ports.port",
+    "status.loadBalancer",
+)
+"""The fields of Services that preflight reads. Whole Services need much memory in large clusters."""
 
 REVIEWS_AT_ONCE = 8
 VERBS = ("get", "list", "create", "patch", "delete")
@@ -52,7 +64,6 @@ def get_required_permissions(namespace: str, *, official: bool = False) -> tuple
     wanted += [
         Permission("update", "secrets", "", namespace),  # Helm updates its releases
         Permission("get", "pods/log", "", namespace),
-        Permission("get", "pods/proxy", "", namespace),
         Permission("list", "events", "", namespace),
         Permission("list", "cronjobs", "batch", namespace),
         # For the probe agent's Role, because users can't grant permissions that they lack.
@@ -114,6 +125,12 @@ class ClusterFacts:
     may_have_load_balancer: bool = False
     """Whether a Service has a load balancer's address, or the nodes belong to a cloud."""
     platform: str = ""
+    features: frozenset[str] = frozenset()
+    """The keys of the cluster's features in ``platforms.yaml``."""
+    is_ipv6: bool = False
+    """Whether IPv6 is the cluster's only or first address family."""
+    keeps_load_balancer: bool = False
+    """Whether the mesh gateway's Service exists, and stays internal or public."""
     capacity: Capacity = field(default_factory=Capacity)
     port_holders: tuple[str, ...] = ()
     """Other Services with a load balancer on the mesh gateway's port."""
@@ -161,7 +178,8 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
     elsewhere = {s["metadata"]["namespace"] for s in servers} - {namespace}
     marked = next((place for place in sorted(elsewhere) if _is_marked(kube, place)), "")
     wanted = str(get_value(datacenter.values, "server.storageClass") or "")
-    nodes, services = kube.list("Node"), kube.list("Service")
+    nodes, services = kube.list("Node", only=NODE_FIELDS), kube.list("Service", only=SERVICE_FIELDS)
+    features, public = read_features(kube), kube.get(Ref("Service", GATEWAY_SERVICE, namespace))
     has_load_balancer = any((s.get("status", {}).get("loadBalancer") or {}).get("ingress") for s in services)
     return replace(
         facts,
@@ -169,7 +187,10 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
         wanted_storage_class=wanted,
         has_load_balancer=has_load_balancer,
         may_have_load_balancer=has_load_balancer or any(node["spec"].get("providerID") for node in nodes),
-        capacity=read_capacity(nodes, kube.api_groups()),
+        features=features,
+        is_ipv6=_is_ipv6(services),
+        keeps_load_balancer=public is not None and not gateway.needs_new_load_balancer(datacenter, public),
+        capacity=read_capacity(nodes, features),
         port_holders=_find_port_holders(services, datacenter),
         platform_refused=_find_platform_refusals(kube, datacenter),
         namespace_phase=found["status"]["phase"] if found else "",
@@ -179,6 +200,12 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
         lives_in=marked,
         marker=marker,
     )
+
+
+def _is_ipv6(services: Sequence[Manifest]) -> bool:
+    """Return whether the API server's Service, which always has the cluster's first address family, uses IPv6."""
+    own = (s for s in services if (s["metadata"]["namespace"], s["metadata"]["name"]) == ("default", "kubernetes"))
+    return any(":" in service["spec"].get("clusterIP", "") for service in own)
 
 
 def _is_marked(kube: Kube, namespace: str) -> bool:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from meshkit.consul import internal_gateway, placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.preflight import capacity
@@ -26,9 +27,12 @@ def find_problems(federation: Federation, seen: Mapping[str, ClusterFacts]) -> I
     for datacenter in federation.datacenters:
         cluster = seen.get(datacenter.name)
         if cluster and not cluster.refused:
+            yield from _check_address_family(datacenter, cluster)
+            yield from _check_placement(federation, datacenter, cluster)
             yield from _check_node_size(federation, datacenter, cluster)
             yield from _check_node_count(federation, datacenter, cluster)
-            yield from _check_internal_load_balancer(datacenter)
+            if problem := internal_gateway.find_problem(datacenter, exists=cluster.keeps_load_balancer):
+                yield problem
             yield from _check_platform_permissions(federation, datacenter, cluster)
 
 
@@ -45,18 +49,44 @@ def create_notes(federation: Federation, seen: Mapping[str, ClusterFacts]) -> It
                 yield Note(found.light_chart.replace("NAMESPACE", datacenter.namespace), datacenter.name)
 
 
+def find_storage_hint(cluster: ClusterFacts) -> str:
+    """Return the hint of a feature that needs its own kind of StorageClass, or an empty string."""
+    hints = (feature.storage for key, feature in get_catalog().features.items() if key in cluster.features)
+    return next(filter(None, hints), "").replace("KUBECTL", kubectl(cluster.context or "CONTEXT"))
+
+
+def _check_address_family(datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[MeshkitError]:
+    if cluster.is_ipv6:
+        yield MeshkitError(
+            "meshkit needs IPv4, but the cluster's only or first address family is IPv6",
+            hint="use an IPv4 cluster, or a dual-stack cluster whose first address family is IPv4",
+            scope=datacenter.name,
+        )
+
+
+def _check_placement(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[MeshkitError]:
+    """Yield one error for all pods that no node accepts, because of its taints or the pods' node selectors."""
+    if cluster.capacity.autoscaled:
+        return
+    parts = (*(placement.OFFICIAL_PARTS if federation.official else placement.LIGHT_PARTS), placement.PROBE)
+    refused = [part for part in parts if not cluster.capacity.find_nodes(placement.get_placement(datacenter, part))]
+    if not refused:
+        return
+    keys = ", ".join(part if part == placement.PROBE else f"values.{part}" for part in refused)
+    what = "ordinary pods" if len(refused) == len(parts) else f"the pods of {keys}"
+    change = f", or set nodeSelector and tolerations in mesh.yaml under {keys}" if cluster.capacity.nodes else ""
+    yield MeshkitError(
+        f"the cluster has no node that accepts {what}",
+        hint=f"add a Linux node{change}. Show labels and taints: {kubectl(datacenter.context)} describe nodes",
+        scope=datacenter.name,
+    )
+
+
 def _check_node_size(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[MeshkitError]:
     if cluster.capacity.autoscaled:
         return
-    if not cluster.capacity.nodes:
-        yield MeshkitError(
-            "the cluster has no node that accepts ordinary pods",
-            hint=f"add a node, or remove taints. Show the nodes with: {kubectl(datacenter.context)} describe nodes",
-            scope=datacenter.name,
-        )
-        return
     for requests in capacity.list_pod_requests(federation, datacenter):
-        if not cluster.capacity.fits(requests):
+        if cluster.capacity.find_nodes(requests.placement) and not cluster.capacity.fits(requests):
             amounts = f"{requests.cpu:g} CPU and {round(requests.memory / GIB, 1):g} GiB"
             less = "" if requests.what == "probe" else f", or request less in values.{requests.what}.resources"
             yield MeshkitError(
@@ -68,28 +98,17 @@ def _check_node_size(federation: Federation, datacenter: Datacenter, cluster: Cl
 
 def _check_node_count(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[MeshkitError]:
     """Yield an error if there are too few nodes for pods that need a node each, such as the official servers."""
-    nodes = len(cluster.capacity.nodes)
-    if cluster.capacity.autoscaled or not nodes:
+    if cluster.capacity.autoscaled:
         return
+    fewer = "" if cluster.marker else ", or install fewer servers"  # a stored number of servers can't be reduced
     for requests in capacity.list_pod_requests(federation, datacenter):
-        if requests.spread and requests.count > nodes:
+        nodes = len(cluster.capacity.find_nodes(requests.placement))
+        if requests.spread and 0 < nodes < requests.count:
             yield MeshkitError(
-                f"{requests.count} servers need {requests.count} nodes, "
-                f"but the cluster has only {nodes} for ordinary pods",
-                hint="add nodes, or install fewer servers. To allow several servers on one node, set "
-                "values.server.affinity: null",
+                f"{requests.count} servers need {requests.count} nodes, but the cluster has only {nodes} for them",
+                hint=f"add nodes{fewer}. To allow several servers on one node, set values.server.affinity: null",
                 scope=datacenter.name,
             )
-
-
-def _check_internal_load_balancer(datacenter: Datacenter) -> Iterator[MeshkitError]:
-    balancer = _get_balancer(datacenter)
-    if datacenter.gateway_internal and balancer and balancer.internal is None and not datacenter.gateway_annotations:
-        yield MeshkitError(
-            f"meshkit can't create internal load balancers on {get_title(datacenter.platform)}",
-            hint="set the necessary annotations in gatewayAnnotations, or remove gatewayInternal",
-            scope=datacenter.name,
-        )
 
 
 def _check_platform_permissions(
@@ -106,11 +125,12 @@ def _check_platform_permissions(
 
 
 def _note_large_share(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[Note]:
-    nodes = cluster.capacity.nodes
+    pods = capacity.list_pod_requests(federation, datacenter)
+    nodes = cluster.capacity.find_nodes(*(requests.placement for requests in pods))
     if cluster.capacity.autoscaled or not nodes:
         return
     available = {"cpu": sum(node.cpu for node in nodes), "memory": sum(node.memory for node in nodes)}
-    for resource, wanted in capacity.sum_requests(capacity.list_pod_requests(federation, datacenter)):
+    for resource, wanted in capacity.sum_requests(pods):
         if available[resource] and wanted > LARGE_SHARE * available[resource]:
             share = f"{wanted / available[resource]:.0%}"
             what = resource.replace("cpu", "CPU capacity")

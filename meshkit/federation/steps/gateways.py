@@ -11,28 +11,29 @@ from contextlib import suppress
 
 from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.changes import Change
-from meshkit.consul import gateway
+from meshkit.consul import gateway, internal_gateway
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note
 from meshkit.federation.context import Context
-from meshkit.federation.install import manifests
+from meshkit.federation.install import manifests, readiness_gates
 from meshkit.federation.install.pod_problems import read_events
 from meshkit.kubernetes import kubectl
 from meshkit.model import Datacenter
 from meshkit.platforms.catalog import get_catalog
 
 TASK = "gateways"
-ADDRESS_TIMEOUT_S = 300.0
-"""The time in seconds to wait for a load balancer's address. Clouds need 1 to 3 minutes."""
-
 EVENTS_SHOWN = 5
 
 
 def plan(context: Context) -> tuple[Change, ...]:
-    """Return the Services that are missing, not up to date or without an address."""
-    found = context.each(lambda dc: find_change(context, dc))
-    return tuple(change for change in found.values() if change)
+    """Return the Services that are missing, not up to date or without an address.
+
+    Raise MeshkitError if an internal gateway has a public address.
+    """
+    context.each(lambda dc: _refuse_public_address(context, dc))
+    found = context.each(lambda dc: (readiness_gates.find_change(context, dc), find_change(context, dc)))
+    return tuple(change for changes in found.values() for change in changes if change)
 
 
 def act(context: Context) -> None:
@@ -84,6 +85,7 @@ def _wants_early(context: Context, datacenter: Datacenter) -> bool:
 
 
 def _ensure(context: Context, datacenter: Datacenter) -> None:
+    readiness_gates.enable(context, datacenter)
     kube = context.kube[datacenter.name]
     found = kube.get(_ref(datacenter))
     if found and gateway.needs_new_load_balancer(datacenter, found):
@@ -94,6 +96,22 @@ def _ensure(context: Context, datacenter: Datacenter) -> None:
         kube.apply(manifests.create_gateway_service(datacenter, found, early=early))
     _wait_for_address(context, datacenter)
     _wait_for_name(context, datacenter)
+    _refuse_public_address(context, datacenter)
+
+
+def _refuse_public_address(context: Context, datacenter: Datacenter) -> None:
+    """Raise MeshkitError if the cloud has given a public address to a Service that asks for an internal one."""
+    found = context.kube[datacenter.name].get(_ref(datacenter)) if datacenter.gateway_internal else None
+    if found is None or gateway.needs_new_load_balancer(datacenter, found):
+        return
+    if address := internal_gateway.find_public_address(found, context.resolve):
+        raise MeshkitError(
+            f"the load balancer of the internal gateway has the public address {address}",
+            hint="check gatewayAnnotations. If your private network uses this range, set gatewayInternal: false and "
+            "your own annotations. Otherwise, delete the load balancer and run the command again to get a new address: "
+            f"{kubectl(datacenter.context, datacenter.namespace)} delete service {GATEWAY_SERVICE}",
+            scope=datacenter.name,
+        )
 
 
 def _remove(context: Context, datacenter: Datacenter) -> None:
@@ -112,14 +130,13 @@ def _wait_for_address(context: Context, datacenter: Datacenter) -> None:
     """Wait for the Service's address. Errors contain its events, where clouds report problems."""
     kube, balancer = context.kube[datacenter.name], get_catalog().load_balancers.get(datacenter.load_balancer)
     kind = balancer.address_type if balancer else "address"
+    advice = (balancer and balancer.no_address) or "install a load balancer such as MetalLB if the cluster has none"
     try:
         context.wait(
             TASK,
             datacenter.name,
             lambda: "" if _get_address(kube, datacenter) else f"load balancer has no {kind} yet",
-            timeout_s=min(context.timeout_s, ADDRESS_TIMEOUT_S),
-            hint="install a load balancer such as MetalLB if the cluster has none, or set "
-            f"datacenters.{datacenter.name}.gatewayAddress in mesh.yaml. "
+            hint=f"{advice}, or set datacenters.{datacenter.name}.gatewayAddress in mesh.yaml. "
             f"To see the Service's events, run: {_create_command(datacenter)}",
         )
     except DeadlineError as error:
@@ -142,7 +159,6 @@ def _wait_for_name(context: Context, datacenter: Datacenter) -> None:
         TASK,
         datacenter.name,
         lambda: "" if context.resolve(name) else f"load balancer's host name {name} does not resolve yet",
-        timeout_s=min(context.timeout_s, ADDRESS_TIMEOUT_S),
         hint="check in the cloud's console that the load balancer is active, and check this machine's DNS",
     )
 

@@ -13,7 +13,7 @@ from fakes.kube import FakeCluster
 from meshkit.events import Note
 from meshkit.federation.desired import defaults
 from meshkit.model import Federation
-from platforms import nodes
+from platforms import features, nodes
 
 
 def resolve(world: FakeFederation) -> Federation:
@@ -81,7 +81,7 @@ def test_loopback_address_of_api_server_is_replaced(
 
 def test_platform_and_load_balancer_are_detected(world: FakeFederation) -> None:
     world.clusters["eks"].put({"kind": "Node", **nodes.EKS, "metadata": {**nodes.EKS["metadata"], "name": "eks-node"}})
-    world.clusters["eks"].groups.add("elbv2.k8s.aws")
+    features.add(world.clusters["eks"], "aws-controller")
     found = resolve(world).datacenters
     assert [(dc.platform, dc.load_balancer) for dc in found] == [("lab", "any"), ("eks", "aws-controller")]
 
@@ -123,6 +123,12 @@ def test_numbers_ignore_nodes_without_ordinary_pods(world: FakeFederation) -> No
     world.federation = described(servers=0, gateways=0)
     add_nodes(world, "aks", 4, spec={"taints": [{"key": "gpu", "effect": "NoSchedule"}]})
     assert {(dc.servers, dc.gateways) for dc in resolve(world).datacenters} == {(1, 1)}
+
+
+def test_numbers_count_tolerated_nodes(world: FakeFederation) -> None:
+    world.federation = described(servers=0, gateways=0, values={"server": {"tolerations": "- operator: Exists"}})
+    add_nodes(world, "aks", 4, spec={"taints": [{"key": "pool", "effect": "NoSchedule"}]})
+    assert [(dc.servers, dc.gateways) for dc in resolve(world).datacenters] == [(3, 1), (1, 1)]
 
 
 def test_autoscaled_cluster_gets_several_servers(world: FakeFederation) -> None:

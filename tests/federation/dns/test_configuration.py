@@ -11,6 +11,7 @@ from meshkit.backends.base import Manifest, Ref
 from meshkit.errors import ConflictError, MeshkitError
 from meshkit.federation.dns import configuration
 from meshkit.model import Datacenter
+from platforms import features
 
 DC = Datacenter("aks", "aks")
 ROOT = ".:53 {\n    errors\n}\n"
@@ -29,7 +30,7 @@ def cluster() -> FakeCluster:
 
 
 @pytest.mark.parametrize(
-    ("corefile", "managers", "groups", "key"),
+    ("corefile", "managers", "keys", "key"),
     [
         (ROOT, (), (), "coredns"),
         (ROOT, (("kubeadm", "Update"), ("eks", "Update")), (), "coredns"),
@@ -37,21 +38,24 @@ def cluster() -> FakeCluster:
         (f"{ROOT}import custom/*.server\n", (), (), "custom"),
         (f"{ROOT}import /etc/coredns/custom/*.server\n", (), (), "custom"),
         (f"{ROOT}# import custom/*.server\n", (), (), "coredns"),
-        (ROOT, (), ("operator.openshift.io",), "openshift"),
-        ("", (), ("eks.amazonaws.com",), "eks-auto-mode"),
-        ("", (), ("auto.gke.io",), "gke-autopilot"),
+        (ROOT, (), ("openshift-dns",), "openshift"),
+        ("", (), ("eks-auto-mode",), "eks-auto-mode"),
+        ("", (), ("gke-autopilot",), "gke-autopilot"),
         ("", (), (), "kube-dns"),
     ],
 )
 def test_dns_servers_are_detected(
-    cluster: FakeCluster, corefile: str, managers: tuple[tuple[str, str], ...], groups: tuple[str, ...], key: str
+    cluster: FakeCluster, corefile: str, managers: tuple[tuple[str, str], ...], keys: tuple[str, ...], key: str
 ) -> None:
     cluster.put(config_map("kube-dns"))
     if corefile:
         found = config_map("coredns", Corefile=corefile)
         found["metadata"]["managedFields"] = [{"manager": name, "operation": how} for name, how in managers]
         cluster.put(found)
-    cluster.groups |= set(groups)
+    cluster.groups |= {"auto.gke.io", "eks.amazonaws.com"} - {features.GROUPS[each] for each in keys}
+    cluster.put({"kind": "Node", "metadata": {"name": "gke-prod-1"}})
+    for each in keys:
+        features.add(cluster, each)
 
     assert configuration.read(cluster, DC).setting.key == key
 

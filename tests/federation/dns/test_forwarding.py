@@ -14,8 +14,9 @@ from meshkit.backends.base import Ref
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note
 from meshkit.federation import runner
-from meshkit.federation.dns import forwarding
+from meshkit.federation.dns import configuration, forwarding
 from meshkit.federation.drift import list_differences
+from meshkit.federation.install import manifests
 from meshkit.federation.removal import teardown
 
 SERVICE = Ref("Service", "meshkit-dns", "consul")
@@ -87,7 +88,74 @@ def test_new_address_is_noticed_and_repaired(mesh: FakeFederation) -> None:
     text = "DNS in configmap/coredns: names under .consul are not forwarded to 10.43.0.99"
     assert list_differences(context, context.federation.primary) == (text,)
     enable(mesh)
-    assert "forward . 10.43.0.99\n" in read_corefile(cluster)
+    assert "forward . 10.43.0.99 " in read_corefile(cluster)
+
+
+def enable_over_udp(mesh: FakeFederation) -> set[str]:
+    """Install the entry of earlier versions of meshkit. Return the Corefiles."""
+    enable(mesh)
+    block = "consul:53 {\n    errors\n    cache 5\n    forward . 10.43.0.10\n}\n"
+    dns.install(mesh, f"# BEGIN meshkit: meshkit dns disable removes this block\n{block}# END meshkit\n{COREFILE}")
+    return corefiles(mesh)
+
+
+def test_entry_for_udp_is_healthy_and_enable_switches_to_tcp(mesh: FakeFederation) -> None:
+    enable_over_udp(mesh)
+    primary = mesh.federation.primary
+    assert configuration.read(mesh.clusters["aks"], primary).state == "enabled"
+    assert list_differences(mesh.context(), primary) == ()
+
+    enable(mesh)
+
+    assert all("forward . 10.43.0.10 {\n        force_tcp\n    }\n" in text for text in corefiles(mesh))
+
+
+@pytest.mark.parametrize("blocked", ["tcp", "udp"], ids=["before the switch", "after the switch"])
+def test_failed_switch_to_tcp_keeps_entry_for_udp(
+    mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, blocked: str
+) -> None:
+    before = enable_over_udp(mesh)
+    monkeypatch.setattr(
+        forwarding, "find_failure", lambda *_, transport="udp", **__: "timeout" * (transport == blocked)
+    )
+
+    with pytest.raises(DeadlineError):
+        forwarding.enable(mesh.context(), mesh.federation.primary)
+
+    assert corefiles(mesh) == before
+    assert mesh.clusters["aks"].find(SERVICE)
+
+
+def test_working_eks_add_on_gets_commands_for_tcp(mesh: FakeFederation) -> None:
+    before = enable_over_udp(mesh)
+    found = mesh.clusters["eks"].find(dns.CONFIG)
+    assert found
+    found["metadata"]["managedFields"] = [{"manager": "eks", "operation": "Apply"}]
+    mesh.clusters["eks"].put(found)
+
+    assert enable(mesh) == {"aks": "", "eks": ""}
+
+    assert "force_tcp" in notes(mesh)[-1]
+    assert {read_corefile(mesh.clusters["eks"])} == before
+
+
+def test_failure_with_kube_dns_names_cloud_dns(mesh: FakeFederation) -> None:
+    mesh.clusters["aks"].remove(dns.CONFIG)
+    mesh.clusters["aks"].put({"kind": "ConfigMap", "metadata": {"name": "kube-dns", "namespace": "kube-system"}})
+
+    with pytest.raises(DeadlineError) as raised:
+        forwarding.enable(mesh.context(), mesh.federation.primary)
+
+    assert raised.value.hint.startswith("if the cluster uses Cloud DNS")
+
+
+def test_service_has_selector_of_its_own(mesh: FakeFederation) -> None:
+    # AKS's Deployment Safeguards refuse a selector that another Service has.
+    primary = mesh.federation.primary
+    ours = forwarding.create_service(primary)["spec"]["selector"]
+    charts = {"app": "consul", "component": "server", "release": "consul"}
+    assert ours.items() < charts.items()
+    assert ours != manifests.create_server_service(primary)["spec"]["selector"]
 
 
 def test_working_zone_of_users_stays(mesh: FakeFederation) -> None:

@@ -57,7 +57,7 @@ def test_corefile_is_restored_byte_for_byte(original: str) -> None:
     edited = edit_corefile(original, "10.43.0.9", original)
 
     assert edited
-    assert "\n    forward . 10.43.0.9\n" in edited
+    assert "\n    forward . 10.43.0.9 {\n        force_tcp\n    }\n" in edited
     assert original.removeprefix("\ufeff") in edited
     assert edit_corefile(edited, "10.43.0.9", edited) == edited
     assert edit_corefile(edit_corefile(edited, "10.43.0.10", edited), "10.43.0.9", edited) == edited

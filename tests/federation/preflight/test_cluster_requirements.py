@@ -11,6 +11,7 @@ import yaml
 
 from fakes.federation import FakeFederation
 from meshkit.backends.base import Manifest
+from meshkit.consul.placement import Placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.context import Context
@@ -18,7 +19,7 @@ from meshkit.federation.desired import defaults
 from meshkit.federation.preflight import capacity, cluster_facts, cluster_requirements
 from meshkit.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.federation.steps import preflight
-from platforms import nodes
+from platforms import features, nodes
 
 CHARTS = Path(__file__).parents[3] / "charts"
 OPENSHIFT = ("security.openshift.io", "config.openshift.io")
@@ -127,7 +128,7 @@ def test_requests_from_values_are_used(world: FakeFederation) -> None:
 def test_only_nodes_for_ordinary_pods_count(spoiled: Manifest, count: int) -> None:
     odd = {**nodes.EKS, **spoiled}
     odd["metadata"] = {"name": "odd", **spoiled.get("metadata", {})}
-    assert len(capacity.read_capacity([nodes.EKS, nodes.EKS, odd], ()).nodes) == count
+    assert len(capacity.read_capacity([nodes.EKS, nodes.EKS, odd], ()).find_nodes(Placement())) == count
 
 
 @pytest.mark.parametrize("values", [{"server": True}, {"server": {"resources": {"requests": 5}}}, {"server": None}])
@@ -143,19 +144,55 @@ def test_missing_nodes_are_a_problem(world: FakeFederation) -> None:
     assert find_problems(create_context(world)) == ["eks: the cluster has no node that accepts ordinary pods"]
 
 
-@pytest.mark.parametrize("group", ["karpenter.sh", "eks.amazonaws.com", "auto.gke.io"])
-def test_autoscaled_clusters_have_no_problem(world: FakeFederation, group: str) -> None:
-    set_nodes(world, "eks", groups=(group,))
+@pytest.mark.parametrize("key", ["karpenter", "eks-auto-mode", "gke-autopilot"])
+def test_autoscaled_clusters_have_no_problem(world: FakeFederation, key: str) -> None:
+    set_nodes(world, "eks")
+    features.add(world.clusters["eks"], key)
     set_nodes(world, "aks", nodes.AKS, nodes.AKS, nodes.AKS)
     assert find_problems(create_context(world, servers=3)) == []
+
+
+def test_tainted_nodes_need_tolerations_for_each_part(world: FakeFederation) -> None:
+    tainted = nodes.EKS | {"spec": {"taints": [{"key": "pool", "value": "infra", "effect": "NoSchedule"}]}}
+    set_nodes(world, "eks", tainted)
+    assert find_problems(create_context(world)) == ["eks: the cluster has no node that accepts ordinary pods"]
+    part = {"tolerations": "- {key: pool, value: infra}"}
+    values = dict.fromkeys(("server", "meshGateway", "connectInject", "webhookCertManager"), part)
+    assert find_problems(create_context(world, values=values)) == [
+        "eks: the cluster has no node that accepts the pods of values.global.acls, probe"
+    ]
+    probe = {"tolerations": [{"key": "pool", "operator": "Exists"}]}
+    assert find_problems(create_context(world, values=values | {"global": {"acls": part}}, probe=probe)) == []
+
+
+def test_only_selected_nodes_count(world: FakeFederation) -> None:
+    for name in ("aks", "eks"):
+        set_nodes(world, name, nodes.EKS, nodes.EKS, nodes.node("", memory="150Mi", pool="infra"))
+    found = find_problems(create_context(world, servers=3, values={"server": {"nodeSelector": "pool: infra"}}))
+    assert found[:2] == [
+        "aks: no node is large enough for a server pod, which requests 0.1 CPU and 0.2 GiB",
+        "aks: 3 servers need 3 nodes, but the cluster has only 1 for them",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("addresses", "count"),
+    [(["fd00::1"], 1), (["fd00::1", "10.96.0.1"], 1), (["10.96.0.1", "fd00::1"], 0), (["10.96.0.1"], 0)],
+)
+def test_ipv6_as_first_family_is_a_problem(world: FakeFederation, addresses: list[str], count: int) -> None:
+    for name, own in (("kubernetes", addresses), ("web", ["fd00::7"])):
+        spec = {"clusterIP": own[0], "clusterIPs": own}
+        world.clusters["eks"].put({"kind": "Service", "metadata": {"name": name, "namespace": "default"}, "spec": spec})
+    text = "eks: meshkit needs IPv4, but the cluster's only or first address family is IPv6"
+    assert find_problems(create_context(world)) == [text] * count
 
 
 def test_official_servers_need_one_node_each(world: FakeFederation) -> None:
     set_nodes(world, "eks", nodes.EKS, nodes.EKS)
     set_nodes(world, "aks", nodes.AKS)
     assert find_problems(create_context(world, servers=3)) == [
-        "aks: 3 servers need 3 nodes, but the cluster has only 1 for ordinary pods",
-        "eks: 3 servers need 3 nodes, but the cluster has only 2 for ordinary pods",
+        "aks: 3 servers need 3 nodes, but the cluster has only 1 for them",
+        "eks: 3 servers need 3 nodes, but the cluster has only 2 for them",
     ]
     assert find_problems(create_context(world, servers=3, chart="light")) == []
     assert find_problems(create_context(world, servers=3, values={"server": {"affinity": None}})) == []
@@ -201,7 +238,9 @@ def test_unknown_internal_load_balancer_is_a_problem(world: FakeFederation) -> N
     asked = create_context(world, gateway_internal=True)
     assert find_problems(asked) == ["eks: meshkit can't create internal load balancers on k3s"]
     assert (
-        find_problems(create_context(world, gateway_internal=True, gateway_annotations={"example.com/pool": "inside"}))
+        find_problems(
+            create_context(world, gateway_internal=True, gateway_annotations={"metallb.io/address-pool": "a"})
+        )
         == []
     )
 

@@ -72,10 +72,19 @@ def test_missing_address_is_an_error_with_hints(world: FakeFederation) -> None:
     assert 60 <= world.clock.slept_s < 70
 
 
-def test_wait_for_address_is_limited(world: FakeFederation) -> None:
+def test_timeout_allows_slow_load_balancer(world: FakeFederation) -> None:
+    world.clusters["eks"].load_balancers = LoadBalancers("", hostname=NLB, polls=400)
+    world.clock.at(1500, lambda: world.names.update({NLB: ["198.51.100.7"]}))
+    gateways.act(world.context(timeout_s=3600))
+    assert world.clock.slept_s >= 1500
+
+
+def test_hint_for_missing_address_names_controller(world: FakeFederation) -> None:
+    change(world, "eks", load_balancer="aws-controller")
     world.clusters["eks"].load_balancers = LoadBalancers("")
-    with pytest.raises(DeadlineError, match="timed out after 300 s"):
-        gateways.act(world.context(timeout_s=3600))
+    with pytest.raises(DeadlineError) as raised:
+        gateways.act(world.context(timeout_s=1))
+    assert raised.value.hint.startswith("check that the AWS Load Balancer Controller is running")
 
 
 def test_missing_addresses_do_not_stop_other_clusters(world: FakeFederation) -> None:
@@ -194,6 +203,14 @@ def test_new_service_has_annotations_of_platform(world: FakeFederation) -> None:
         f"{prefix}-attributes": "load_balancing.cross_zone.enabled=true",
         f"{prefix}-scheme": "internet-facing",
     }
+    assert gateways.plan(world.context()) == ()
+
+
+def test_existing_namespace_gets_readiness_gates(world: FakeFederation) -> None:
+    gateways.act(world.context())
+    change(world, "eks", load_balancer="aws-auto-mode")
+    assert [c.what for c in gateways.plan(world.context())] == ["namespace consul"]
+    gateways.act(world.context())
     assert gateways.plan(world.context()) == ()
 
 
