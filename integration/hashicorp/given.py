@@ -69,6 +69,13 @@ class Given:
         return ("--chart", "hashicorp", "--chart-repo", self.chart, *version)
 
     @property
+    def chart_keys(self) -> dict[str, str]:
+        """Return the keys of mesh.yaml for the chart."""
+        if self.packed:
+            return {"chart": self.chart}
+        return {"chartRepo": self.chart} | ({"chartVersion": self.version} if self.version else {})
+
+    @property
     def for_meshkit(self) -> tuple[str, ...]:
         """Return the options of ``meshkit federate`` for the chart and the registry."""
         return (*self.chart_options, *(("--image-registry", self.registry) if self.registry else ()))

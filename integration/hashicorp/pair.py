@@ -78,9 +78,7 @@ class Official(Lab):
     def description(self, values: dict[str, Any]) -> dict[str, Any]:
         """Return the content of a mesh.yaml with these Helm values for each datacenter."""
         given, datacenters = self.has, self.contexts.items()
-        described: dict[str, Any] = {"chart": given.chart} if given.packed else {"chartRepo": given.chart}
-        described |= {"chartVersion": given.version} if given.version and not given.packed else {}
-        described |= {"imageRegistry": given.registry} if given.registry else {}
+        described = given.chart_keys | ({"imageRegistry": given.registry} if given.registry else {})
         return described | {"datacenters": {dc: {"context": name, "values": values} for dc, name in datacenters}}
 
     def images(self) -> dict[str, str]:

@@ -33,11 +33,10 @@ KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul", "[
 def federate(unfederated: Mesh, tmp_path: Path) -> Iterator[tuple[str, ...]]:
     """Return the arguments of a ``meshkit federate`` that can't pull the injector's image."""
     values = {"global": {"imageK8S": "registry.invalid/missing:1"}}
+    datacenters = {name: {"context": name, "values": values} for name in unfederated.names}
     file = tmp_path / "mesh.yaml"
-    file.write_text(
-        yaml.safe_dump({"datacenters": {name: {"context": name, "values": values} for name in unfederated.names}})
-    )
-    yield ("federate", "-f", str(file), *(given() or Given(str(STANDIN))).chart_options)
+    file.write_text(yaml.safe_dump((given() or Given(str(STANDIN))).chart_keys | {"datacenters": datacenters}))
+    yield ("federate", "-f", str(file))
     unfederated.destroy()
 
 
