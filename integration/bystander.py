@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import uuid
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -13,6 +14,7 @@ from typing import Any
 
 from clusters import LONGEST_S, Lab, pod, service, web
 
+from meshkit.consul import pod_webhook
 from meshkit.consul.images import PYTHON
 from meshkit.lab.waiting import wait_until
 
@@ -90,6 +92,14 @@ def watch(lab: Lab, contexts: Sequence[str], image: str = PYTHON) -> Iterator[No
     finally:
         for each in bystanders:
             lab.kubectl(each.context, "delete", "namespace", namespace, each.neighbor, "--wait=false", check=False)
+
+
+def can_create(lab: Lab, context: str, wish: str | None, namespace: str = "default") -> bool:
+    """Return whether the API server accepts a pod. ``wish`` is the annotation with which it asks for a sidecar."""
+    manifest = pod("new", "true")
+    manifest["metadata"] |= {} if wish is None else {"annotations": {pod_webhook.ANNOTATION: wish}}
+    command = ("-n", namespace, "create", "--dry-run=server", "-f", "-")
+    return bool(lab.kubectl(context, *command, text=json.dumps(manifest), check=False))
 
 
 def _create_permissions() -> Iterator[dict[str, Any]]:

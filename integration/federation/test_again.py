@@ -15,7 +15,7 @@ from federation.mesh import INTERRUPTED, NAMESPACE, VERIFYING, Mesh
 
 from meshkit.lab import cluster_registry
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 KILLS = (
     "[✔=] gateways",
@@ -55,6 +55,7 @@ class Story:
 def story(federated: Mesh) -> Story:
     """Run the whole scenario, which ends with a healthy federation."""
     mesh, told = federated, Story(old=federated.identity())
+    mesh.stop_at("uninstalling Helm release consul", signal.SIGKILL, "destroy", "--yes")
     mesh.meshkit("destroy", "--yes")
     told.left = [thing for context in mesh.names for thing in list_remains(mesh.lab, context)]
     told.state_left = mesh.folder.exists()

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from federation.mesh import INTERRUPTED, VERIFYING, Mesh
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.usefixtures("bystander")]
 
 
 def write_file(mesh: Mesh, place: Path, image: str) -> str:

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
+import signal
 from collections.abc import Iterator
 from functools import partial
 
 import pytest
+from bystander import watch
 from clusters import WAN
 from federation.mesh import Mesh, wait_for, writes
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 
 @pytest.fixture(scope="module")
@@ -60,7 +62,10 @@ def test_unnamed_datacenter_stays(joined: Mesh, member: str) -> None:
 def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
     """The removed cluster contains no objects of the federation, and the other datacenters no longer list it."""
     before = joined.identity()
-    joined.meshkit("leave", member, "--yes", "--keep-secrets")
+    leave = ("leave", member, "--yes", "--keep-secrets")
+    with watch(joined.lab, [member]):
+        joined.stop_at("uninstalling Helm release consul", signal.SIGKILL, *leave)
+        joined.meshkit(*leave)
 
     assert joined.identity() == before
     assert "namespace/consul" not in joined.lab.kubectl(member, "get", "namespaces", "-o", "name").split()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 from typing import Any
 from xml.etree import ElementTree as ET
 
@@ -181,6 +182,7 @@ def test_services_of_other_cluster_are_in_dns_and_catalog(federated: Mesh, way: 
     assert [(entry["ServiceName"], entry["Datacenter"]) for entry in found] == [(service, there)]
 
 
+@pytest.mark.usefixtures("bystander")
 def test_dns_is_enabled_in_all_pods_and_disabled_again(federated: Mesh) -> None:
     """Running ``meshkit dns enable`` twice changes nothing more, and ``meshkit dns disable`` restores the Corefile."""
     here, there = federated.names
@@ -190,6 +192,7 @@ def test_dns_is_enabled_in_all_pods_and_disabled_again(federated: Mesh) -> None:
         return federated.lab.get(here, "-n", "kube-system", "configmap", "coredns")
 
     before = read()
+    federated.stop_at("DNS server not reloaded yet", signal.SIGKILL, "dns", "enable")
     federated.meshkit("dns", "enable")
     enabled = read()
     assert f"Name:\t{name}" in federated.execute(here, SERVER, "nslookup", name)

@@ -11,7 +11,7 @@ import pytest
 from federation.mesh import Mesh
 from probes.seen import wait_for_probes
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 
 @pytest.fixture(scope="module")

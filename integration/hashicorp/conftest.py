@@ -16,7 +16,7 @@ import pytest
 from clusters import WAN
 from hashicorp import apps, byhand, images
 from hashicorp.given import WITHOUT_CHART, Given, WrongError, given
-from hashicorp.pair import Official, open_lab, users_kubeconfig
+from hashicorp.pair import FIREWALL, Official, open_lab, users_kubeconfig
 
 WRONG = 2
 """Exit code if an environment variable is invalid or a cluster can't be used."""
@@ -55,13 +55,20 @@ def official(has: Given, tmp_path_factory: pytest.TempPathFactory) -> Iterator[O
     made = open_lab(has, folder, has.clusters)
     made.meshkit("lab", "down", *made.names, check=False)  # from a run that was killed
     try:
-        made.meshkit("lab", "up", *made.names, *WAN)
+        made.meshkit("lab", "up", *made.names, *WAN, *FIREWALL)
         if has.images:
             made.meshkit("lab", "load", *map(str, has.images), *_only(made.names))
         images.ensure(made)
         yield made
     finally:
         made.meshkit("lab", "down", *made.names)
+
+
+@pytest.fixture(scope="module")
+def bystander(official: Official) -> Iterator[None]:
+    """Let other workloads use both clusters during a module. Fail at its end if one of their attempts failed."""
+    with official.watch_bystanders():
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from bystander import watch
 from clusters import Lab
 from hashicorp.given import Given
 
@@ -33,6 +34,9 @@ SETTLED_S = 180.0
 
 GONE_S = 30.0
 """Maximum time for a cluster to delete the remaining objects, in seconds."""
+
+FIREWALL = ("--firewall", "--open-port", "8080", "--open-api-server")
+"""Options of ``meshkit lab up``: a cloud's firewall, with only the rules that the documentation asks for."""
 
 SERVER = "https://127.0.0.1:8501"
 CA_FILE = "/consul/tls/ca/tls.crt"
@@ -94,6 +98,10 @@ class Official(Lab):
     def own_image(self, name: str) -> str:
         """Return one of meshkit's images from the configured registry."""
         return f"{self.has.registry or images.DEFAULT}/{name}"
+
+    def watch_bystanders(self) -> contextlib.AbstractContextManager[None]:
+        """Return a context manager that fails if other workloads in the clusters are disturbed."""
+        return watch(self, self.names, self.own_image(images.PYTHON))
 
     def federate(self, *arguments: str) -> dict[str, Any]:
         """Run ``meshkit federate`` with the chart and return its result."""

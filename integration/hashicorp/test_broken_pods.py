@@ -16,7 +16,7 @@ from hashicorp.pair import NAMESPACE, PRIMARY, SECONDARY, Official
 
 from meshkit.consul.values import merge
 
-pytestmark = [pytest.mark.official, pytest.mark.slow]
+pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 MISSING = "registry.invalid/missing:1"
 PULL = rf"can't pull image {MISSING}: .*lookup registry\.invalid"

@@ -6,6 +6,7 @@ The tests run in this order.
 from __future__ import annotations
 
 import json
+import signal
 import socket
 import subprocess
 import urllib.request
@@ -18,15 +19,17 @@ from typing import Any
 import handwriting
 import pytest
 import yaml
+from bystander import can_create
+from federation.mesh import SERVER, Mesh
 from hashicorp import apps
 from hashicorp.byhand import MAX_RATIO
 from hashicorp.pair import DATACENTERS, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 
 from meshkit.consul.names import TOKENS
 
-pytestmark = [pytest.mark.official, pytest.mark.slow]
+pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
-GATEWAY = "deployment/consul-mesh-gateway"
+GATEWAY, INJECTOR = "deployment/consul-mesh-gateway", "deployment/consul-connect-injector"
 BENCHMARK = Path(__file__).parents[2] / "scripts" / "bench-failover"
 
 
@@ -42,15 +45,15 @@ def trace(official: Official) -> dict[str, Any]:
 
 
 @contextmanager
-def stopped_gateway(official: Official) -> Iterator[None]:
-    """Stop the secondary's mesh gateway, and start it again at the end."""
-    gateway = partial(official.kubectl, official.contexts[SECONDARY], "-n", NAMESPACE)
-    gateway("scale", GATEWAY, "--replicas=0")
+def stopped(official: Official, datacenter: str, deployment: str) -> Iterator[None]:
+    """Stop a Deployment with one pod, and start it again at the end."""
+    kubectl = partial(official.kubectl, official.contexts[datacenter], "-n", NAMESPACE)
+    kubectl("scale", deployment, "--replicas=0")
     try:
         yield
     finally:
-        gateway("scale", GATEWAY, "--replicas=1")
-        gateway("rollout", "status", GATEWAY, "--timeout=180s")
+        kubectl("scale", deployment, "--replicas=1")
+        kubectl("rollout", "status", deployment, "--timeout=180s")
 
 
 @pytest.fixture
@@ -148,7 +151,7 @@ def test_trace_between_applications_is_healthy(official: Official) -> None:
 def test_trace_names_missing_gateway(official: Official) -> None:
     """While the secondary has no mesh gateway, the trace reports the gateway as the cause."""
     official.meshkit("allow", apps.CLIENT, apps.WEB)
-    with stopped_gateway(official):
+    with stopped(official, SECONDARY, GATEWAY):
         wait_for(lambda: not apps.reaches(official), "no answer")
         seen = trace(official)
     assert seen["verdict"] == "broken"
@@ -160,7 +163,7 @@ def test_trace_names_missing_gateway(official: Official) -> None:
 def test_application_fails_over_and_returns(official: Official, recognize: Callable[[], tuple[int, str]]) -> None:
     """While the secondary's gateway is stopped, the backend in the primary answers."""
     assert recognize() == (3, SECONDARY)
-    with stopped_gateway(official):
+    with stopped(official, SECONDARY, GATEWAY):
         wait_for(lambda: recognize() == (3, PRIMARY), "the primary to answer")
         path = (f"{PRIMARY}/digits-frontend", f"{SECONDARY}/digits-backend")
         shown = official.meshkit("trace", *path, check=False).stdout
@@ -214,6 +217,24 @@ def test_rotation_replaces_all_shared_tokens(official: Official) -> None:
 
 
 @pytest.mark.usefixtures("federated")
+def test_only_pods_with_sidecar_need_injector(official: Official) -> None:
+    primary = official.contexts[PRIMARY]
+    with stopped(official, PRIMARY, INJECTOR):
+        wait_for(lambda: not can_create(official, primary, "true"), "a refusal of a pod that asks for a sidecar")
+        assert can_create(official, primary, None)
+    wait_for(lambda: can_create(official, primary, "true"), "the admission of a pod that asks for a sidecar")
+
+
+@pytest.mark.usefixtures("federated")
+def test_dns_is_enabled_after_kill(official: Official) -> None:
+    Mesh(official).stop_at("DNS server not reloaded yet", signal.SIGKILL, "dns", "enable")
+    official.meshkit("dns", "enable")
+    name = f"consul.service.{SECONDARY}.consul"
+    assert f"Name:\t{name}" in Mesh(official).execute(official.contexts[PRIMARY], SERVER, "nslookup", name)
+    official.meshkit("dns", "disable")
+
+
+@pytest.mark.usefixtures("federated")
 def test_second_federate_changes_nothing(official: Official) -> None:
     assert official.changes_again() == []
 
@@ -250,9 +271,10 @@ def test_upgrade_changes_both_datacenters(official: Official) -> None:
 
 @pytest.mark.usefixtures("federated")
 def test_destroy_leaves_nothing_and_federate_works_again(official: Official) -> None:
-    """No CRD, webhook, Lease, claim, Secret or namespace is left."""
+    """No CRD, webhook, Lease, claim, Secret or namespace is left, also after a killed removal."""
     apps.stop(official)
-    for _ in range(2):
+    for killed in (("leave", SECONDARY), ("destroy",)):
+        Mesh(official).stop_at("uninstalling Helm release consul", signal.SIGKILL, *killed, "--yes")
         official.meshkit("destroy", "--yes")
         for context in official.names:
             assert official.is_clean(context), list(official.leftovers(context))

@@ -17,7 +17,7 @@ import pytest
 from clusters import WAN
 from federation.mesh import Mesh
 from hashicorp import apps
-from hashicorp.pair import NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
+from hashicorp.pair import FIREWALL, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 
 from meshkit.consul.names import CA, TOKENS
 from meshkit.pki import inspect
@@ -78,6 +78,14 @@ def check_intentions_take_effect(official: Official) -> None:
     wait_for(lambda: not apps.reaches(official), "a refusal")
 
 
+@pytest.fixture
+def watched(official: Official) -> Iterator[None]:
+    """Run bystanders during one test, because a later test deletes a cluster."""
+    with official.watch_bystanders():
+        yield
+
+
+@pytest.mark.usefixtures("watched")
 def test_no_request_fails_during_rotations(official: Official, tmp_path: Path) -> None:
     apps.stop(official)  # the benchmark restarts only its own pods
     file = tmp_path / "figures.json"
@@ -88,7 +96,7 @@ def test_no_request_fails_during_rotations(official: Official, tmp_path: Path) -
         assert (figures["failed"], figures["healthy"]) == (0, True), figures
 
 
-@pytest.mark.usefixtures("applications")
+@pytest.mark.usefixtures("applications", "watched")
 def test_ca_rotation_survives_kill_and_waits_for_applications(official: Official) -> None:
     old = official.secret(official.contexts[PRIMARY], CA, "tls.crt")
     pods = (f"pod {apps.NAMESPACE}/{apps.CLIENT}", f"pod {apps.NAMESPACE}/{apps.WEB}")
@@ -140,7 +148,7 @@ def test_lost_primary_is_recovered_in_new_cluster(official: Official, backup: tu
 
     before = read_indexes()
     official.meshkit("lab", "down", primary)
-    official.meshkit("lab", "up", primary, *WAN)
+    official.meshkit("lab", "up", primary, *WAN, *FIREWALL)
     official.meshkit("lab", "load", *map(str, official.has.images), "--cluster", primary)
     official.meshkit("recover", PRIMARY, "--context", primary, "--from", *backup)
     assert read_indexes() == before

@@ -14,17 +14,18 @@ from pathlib import Path
 
 import pytest
 import yaml
-from bystander import watch
-from clusters import Lab, pod
+from bystander import can_create, watch
+from clusters import Lab
 from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
+from hashicorp.pair import FIREWALL
 
 from meshkit.consul import pod_webhook
 from meshkit.consul.names import INJECTOR
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-STANDIN = Path(__file__).parents[2] / "tests" / "standin" / "consul"
+CHART = given() or Given(str(Path(__file__).parents[2] / "tests" / "standin" / "consul"))
 KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul", "[✔=] datacenters")
 """Patterns in meshkit's output at which the scenario kills a run."""
 
@@ -35,17 +36,10 @@ def federate(unfederated: Mesh, tmp_path: Path) -> Iterator[tuple[str, ...]]:
     values = {"global": {"imageK8S": "registry.invalid/missing:1"}}
     datacenters = {name: {"context": name, "values": values} for name in unfederated.names}
     file = tmp_path / "mesh.yaml"
-    file.write_text(yaml.safe_dump((given() or Given(str(STANDIN))).chart_keys | {"datacenters": datacenters}))
-    yield ("federate", "-f", str(file))
+    file.write_text(yaml.safe_dump(CHART.chart_keys | {"datacenters": datacenters}))
+    with unfederated.lab.switched(*FIREWALL):
+        yield ("federate", "-f", str(file))
     unfederated.destroy()
-
-
-def can_create(lab: Lab, context: str, wish: str | None, namespace: str = "default") -> bool:
-    """Return whether the API server accepts a pod. ``wish`` is the annotation with which it asks for a sidecar."""
-    manifest = pod("new", "true")
-    manifest["metadata"] |= {} if wish is None else {"annotations": {pod_webhook.ANNOTATION: wish}}
-    command = ("-n", namespace, "create", "--dry-run=server", "-f", "-")
-    return bool(lab.kubectl(context, *command, text=json.dumps(manifest), check=False))
 
 
 def set_conditions(lab: Lab, context: str, conditions: list[dict[str, str]] | None) -> None:
@@ -63,7 +57,7 @@ def test_bystander_is_never_disturbed(unfederated: Mesh, federate: tuple[str, ..
         for name in mesh.names:
             assert f"meshkit: note: left in {name}: Helm release consul, load balancer " in said
             assert not can_create(mesh.lab, name, "true"), "a pod that asks for a sidecar must not start without it"
-        for command in (("rotate", "tokens"), ("dns", "enable"), ("upgrade", "--consul-version", "1.22.7")):
+        for command in (("rotate", "tokens"), ("dns", "enable"), ("upgrade", *CHART.for_upgrade, "--force", "-y")):
             assert mesh.meshkit(*command, "--timeout", "2s", check=False).returncode, command
         mesh.stop_at("uninstalling Helm release consul", signal.SIGKILL, "leave", secondary, "--yes")
         mesh.stop_at(f"{primary}: uninstalling Helm release consul", signal.SIGKILL, "destroy", "--yes")

@@ -17,7 +17,7 @@ from federation.mesh import NAMESPACE, Mesh
 
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 OLD, NEW, UNAVAILABLE = "1.22.7", "1.22.8", "1.22.9"
 

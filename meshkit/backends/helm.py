@@ -27,7 +27,7 @@ from meshkit.backends import chart_download
 from meshkit.backends.base import HelmRelease, InstalledChart, Manifest
 from meshkit.backends.helm_command import DEADLINE_S, TIMEOUT, HelmCommand, StoppedError, limits
 from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.kubernetes import REVISION_LABEL, create_release_labels
+from meshkit.kubernetes import REVISION_LABEL, create_release_labels, kubectl
 
 MINIMUM = (3, 14)
 """The oldest supported Helm version. It supports JSON schema draft 2019 and stores large releases reliably."""
@@ -237,7 +237,7 @@ class HelmClient:
         except TimeoutError as error:
             raise UnreachableError(
                 f"helm did not finish within {error} s",
-                hint=f"check that the API server responds: kubectl --context {self._context} get namespaces",
+                hint=f"check that the API server responds: {kubectl(self._context)} get namespaces",
                 scope=self._context,
             ) from error
         except OSError as error:
@@ -253,7 +253,7 @@ class HelmClient:
         if login:
             return ForbiddenError(
                 f"helm can't log in to the cluster: {reason.partition(chr(10))[0]}",
-                hint=f"check the login with kubectl: kubectl --context {self._context} get namespaces",
+                hint=f"check the login with kubectl: {kubectl(self._context)} get namespaces",
                 scope=self._context,
             )
         if isinstance(error, helm_errors.ConnectionError) or any(words in text.lower() for words in UNREACHABLE):
