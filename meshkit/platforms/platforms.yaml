@@ -360,6 +360,7 @@ dns:
       kubectl --context {context} -n {namespace} expose service meshkit-dns --name meshkit-dns-internal --type LoadBalancer --protocol UDP --port 53 --target-port 8600 --labels app.kubernetes.io/managed-by=meshkit --overrides '{"metadata": {"annotations": {"networking.gke.io/load-balancer-type": "Internal"}}}'
       kubectl --context {context} -n {namespace} get service meshkit-dns-internal --watch    # until it has an external IP
       gcloud dns managed-zones create consul --description Consul --visibility private --dns-name consul. --networks NETWORK --forwarding-targets EXTERNAL_IP
+      # With the light chart, add a NetworkPolicy that allows UDP 8600 from 35.199.192.0/19 to Consul's servers.
     disable: |-
       gcloud dns managed-zones delete consul
       kubectl --context {context} -n {namespace} delete service meshkit-dns-internal --ignore-not-found
@@ -369,8 +370,8 @@ dns:
     object: ConfigMap/kube-dns
     field: data.stubDomains
     format: stub-domains
-    limit: "if the cluster uses Cloud DNS, which can't reach a ClusterIP, follow the section Cloud DNS in
-      docs/guides/dns.md"
+    limit: "if the cluster uses Cloud DNS, which can't reach a ClusterIP, use an internal load balancer as in
+      docs/guides/dns.md#cloud-dns"
   other:
     enable: "# Forward the zone consul to {address} in the configuration of your DNS server."
     disable: "# Remove the zone consul from the configuration of your DNS server."
