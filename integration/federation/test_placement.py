@@ -80,7 +80,7 @@ def test_servers_and_gateways_are_spread_over_zones_by_default(
         create_pods(context, context.federation.primary)
 
     (note,) = (event.text for event in events if isinstance(event, Note))
-    assert note.startswith("3 Consul servers and 2 mesh gateways, because the cluster has 7 nodes")
+    assert note.startswith("3 Consul servers and 2 mesh gateways, because the cluster has 6 nodes")
     assert len(find_zones(kube, datacenter.namespace, SERVER_SELECTOR, 3)) == 3
     assert len(find_zones(kube, datacenter.namespace, GATEWAY_SELECTOR, 2)) == 2
     lab.kubectl(name, "-n", datacenter.namespace, "delete", "statefulsets,deployments,pods", "--all", "--force")

@@ -67,7 +67,7 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
     if not datacenter.gateways:
         chosen["--gateways"] = _format(gateways, "mesh gateway")
     if nodes > 1 and chosen:
-        has = "adds nodes when necessary" if capacity.autoscaled else f"has {nodes} nodes for ordinary pods"
+        has = "adds nodes when necessary" if capacity.autoscaled else f"has {nodes} nodes for these pods"
         text = f"{' and '.join(chosen.values())}, because the cluster {has}"
         other = "another number" if len(chosen) == 1 else "other numbers"
         text += f". To choose {other}, use {' and '.join(chosen)}, or mesh.yaml"

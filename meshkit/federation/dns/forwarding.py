@@ -14,7 +14,7 @@ from meshkit.backends.base import Manifest, Ref
 from meshkit.changes import Change
 from meshkit.consul.names import CONSUL_RELEASE, DNS_PORT, DNS_SERVICE
 from meshkit.errors import MeshkitError
-from meshkit.events import Note
+from meshkit.events import Note, Progress
 from meshkit.federation.context import Context
 from meshkit.federation.dns import configuration, zone
 from meshkit.federation.dns.configuration import NAMESPACE, PLACEHOLDER, Configuration
@@ -69,6 +69,7 @@ def enable(context: Context, dc: Datacenter) -> str:
     if commands and found.needs_tcp:
         context.observe(Note(f"to forward names over TCP, run these commands:\n{commands}", dc.name))
     changed = not found.setting.enable and configuration.write(kube, dc, enabled=True)
+    context.observe(Progress(TASK, "DNS server not reloaded yet", dc.name))
     hint = f"read the log of the DNS server: {kubectl(dc.context)} {found.setting.log}"
     hint = f"{found.setting.limit}. Otherwise, {hint}" if found.setting.limit else hint
     try:

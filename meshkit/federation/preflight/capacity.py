@@ -8,20 +8,24 @@ pending.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kubernetes.utils import quantity as kubernetes_quantity
 
+from meshkit.backends.base import Kube, Ref
 from meshkit.consul import placement
 from meshkit.consul.placement import OS_LABEL, Placement
 from meshkit.consul.values import count_injectors, get_value
+from meshkit.errors import ForbiddenError
 from meshkit.kubernetes import Manifest
 from meshkit.model import Datacenter, Federation
 from meshkit.platforms.catalog import get_catalog
 
 NODE_FIELDS = ("metadata.name", "metadata.labels", "spec", "status.allocatable")
 """The fields of nodes that preflight reads. The other fields, such as the lists of images, are much larger."""
+
+AUTOSCALER_STATUS = Ref("ConfigMap", "cluster-autoscaler-status", "kube-system")
 
 LIGHT = {"server": ("100m", "200Mi"), "meshGateway": ("100m", "128Mi")}
 OFFICIAL = {
@@ -80,6 +84,17 @@ def read_capacity(nodes: Sequence[Manifest], features: Collection[str]) -> Capac
     """Return the capacity of the nodes. ``features`` are the keys of the cluster's features in ``platforms.yaml``."""
     autoscaled = any(get_catalog().features[key].adds_nodes for key in features)
     return Capacity(tuple(_read_node(node) for node in nodes if _accepts_pods(node)), autoscaled)
+
+
+def allow_for_autoscaler(kube: Kube, capacity: Capacity) -> Capacity:
+    """Return the capacity as autoscaled if the Cluster Autoscaler runs, because it can add nodes to an empty pool.
+
+    Its pools have maximum sizes, so the default numbers of servers and gateways don't rely on it.
+    """
+    try:
+        return replace(capacity, autoscaled=True) if kube.get(AUTOSCALER_STATUS) else capacity
+    except ForbiddenError:
+        return capacity
 
 
 def list_pod_requests(federation: Federation, datacenter: Datacenter) -> tuple[PodRequests, ...]:

@@ -16,7 +16,7 @@ from meshkit.consul.values import get_value
 from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.federation.cluster_features import read_features
 from meshkit.federation.install.manifests import FEDERATION_CONFIGMAP
-from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
+from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, allow_for_autoscaler, read_capacity
 from meshkit.kubernetes import kubectl
 from meshkit.model import LIGHT_CHART, Datacenter
 from meshkit.platforms.catalog import get_platform
@@ -190,7 +190,7 @@ def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> Cl
         features=features,
         is_ipv6=_is_ipv6(services),
         keeps_load_balancer=public is not None and not gateway.needs_new_load_balancer(datacenter, public),
-        capacity=read_capacity(nodes, features),
+        capacity=allow_for_autoscaler(kube, read_capacity(nodes, features)),
         port_holders=_find_port_holders(services, datacenter),
         platform_refused=_find_platform_refusals(kube, datacenter),
         namespace_phase=found["status"]["phase"] if found else "",

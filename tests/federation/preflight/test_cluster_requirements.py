@@ -165,6 +165,14 @@ def test_tainted_nodes_need_tolerations_for_each_part(world: FakeFederation) -> 
     assert find_problems(create_context(world, values=values | {"global": {"acls": part}}, probe=probe)) == []
 
 
+def test_cluster_autoscaler_may_fill_empty_pool(world: FakeFederation) -> None:
+    metadata = {"name": "cluster-autoscaler-status", "namespace": "kube-system"}
+    world.clusters["eks"].put({"kind": "ConfigMap", "metadata": metadata})
+    context = create_context(world, servers=0, values={"server": {"nodeSelector": "pool: infra"}})
+    assert find_problems(context) == ["aks: the cluster has no node that accepts the pods of values.server"]
+    assert [dc.servers for dc in context.federation.datacenters] == [1, 1]
+
+
 def test_only_selected_nodes_count(world: FakeFederation) -> None:
     for name in ("aks", "eks"):
         set_nodes(world, name, nodes.EKS, nodes.EKS, nodes.node("", memory="150Mi", pool="infra"))
