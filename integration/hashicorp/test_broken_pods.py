@@ -95,14 +95,20 @@ def test_notes_name_pods_that_crash_or_have_no_node(official: Official, describe
         "webhookCertManager": {"nodeSelector": "missing: label"},
         "connectInject": {"apiGateway": {"managedGatewayClass": {"resourceJob": hook}}},
     }
-    read_until(
-        official,
-        describe(SECONDARY, values),
-        rf"{SECONDARY}: pod consul-server-acl-init-\S+: can't be scheduled: .*selector",
-        rf"{SECONDARY}: pod consul-server-0: {CRASH}: .*unknown_key",
-        rf"{SECONDARY}: pod consul-webhook-cert-manager-\S+: can't be scheduled: .*selector",
-        rf"{SECONDARY}: pod consul-gateway-resources-\S+: {CRASH}",
-    )
+    # Without an autoscaler, preflight would refuse the selectors.
+    context, status = official.contexts[SECONDARY], ("-n", "kube-system", "configmap", "cluster-autoscaler-status")
+    official.kubectl(context, "create", *status)
+    try:
+        read_until(
+            official,
+            describe(SECONDARY, values),
+            rf"{SECONDARY}: pod consul-server-acl-init-\S+: can't be scheduled: .*selector",
+            rf"{SECONDARY}: pod consul-server-0: {CRASH}: .*unknown_key",
+            rf"{SECONDARY}: pod consul-webhook-cert-manager-\S+: can't be scheduled: .*selector",
+            rf"{SECONDARY}: pod consul-gateway-resources-\S+: {CRASH}",
+        )
+    finally:
+        official.kubectl(context, "delete", *status)
 
 
 def test_progress_names_unbound_claim(official: Official, describe: Describe) -> None:

@@ -28,6 +28,7 @@ from meshkit.backends.base import HelmRelease, InstalledChart, Manifest
 from meshkit.backends.helm_command import DEADLINE_S, TIMEOUT, HelmCommand, StoppedError, limits
 from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.kubernetes import REVISION_LABEL, create_release_labels, kubectl
+from meshkit.platforms.catalog import find_refusal_hint
 
 MINIMUM = (3, 14)
 """The oldest supported Helm version. It supports JSON schema draft 2019 and stores large releases reliably."""
@@ -142,7 +143,7 @@ class HelmClient:
             await self._command.run(command, json.dumps(values).encode())
 
         with limits(2 * timeout_s, stop):
-            self._run(go())
+            self._run(go(), namespace)
 
     def uninstall(self, name: str, namespace: str, *, hooks: bool = True) -> None:
         options = {"namespace": namespace, "no_hooks": not hooks, "wait": True, "timeout": TIMEOUT}
@@ -225,13 +226,13 @@ class HelmClient:
         except helm_errors.ReleaseNotFoundError:
             return None
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run(self, work: Coroutine[Any, Any, T], namespace: str = "") -> T:
         try:
             return asyncio.run(work)
         except helm_errors.ReleaseNotFoundError:
             raise
         except helm_errors.Error as error:
-            raise self._convert(error) from error
+            raise self._convert(error, namespace) from error
         except StoppedError as error:
             raise MeshkitError("helm was stopped", scope=self._context) from error
         except TimeoutError as error:
@@ -245,7 +246,7 @@ class HelmClient:
         except (ValueError, KeyError, TypeError, AttributeError, yaml.YAMLError) as error:
             raise MeshkitError("can't parse helm's output", detail=repr(error), scope=self._context) from error
 
-    def _convert(self, error: helm_errors.Error) -> MeshkitError:
+    def _convert(self, error: helm_errors.Error, namespace: str) -> MeshkitError:
         """Return an error with the first line of helm's output as the message and the other lines as the detail."""
         text = error.stderr.decode(errors="replace").strip()
         lines = [line for line in text.splitlines() if line.strip() and not line.startswith(("WARNING:", "level="))]
@@ -259,7 +260,8 @@ class HelmClient:
         if isinstance(error, helm_errors.ConnectionError) or any(words in text.lower() for words in UNREACHABLE):
             return UnreachableError("helm can't reach the API server", detail="\n".join(lines), scope=self._context)
         first = re.sub(r"^Error: (INSTALLATION|UPGRADE) FAILED: |^Error: ", "", lines[0] if lines else "no output")
-        return MeshkitError(f"helm: {first}", detail="\n".join(lines[1:]), scope=self._context, code="helm_failed")
+        hint, detail = find_refusal_hint(text, namespace), "\n".join(lines[1:])
+        return MeshkitError(f"helm: {first}", hint=hint, detail=detail, scope=self._context, code="helm_failed")
 
 
 def _get_first_line(error: Exception) -> str:

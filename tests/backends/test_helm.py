@@ -57,6 +57,14 @@ def test_release_returns_current_revision(tmp_path: Path) -> None:
     assert (found.status, found.revision, found.description) == ("deployed", 2, "meshkit one")
 
 
+def test_refusal_of_aks_safeguards_has_hint(tmp_path: Path) -> None:
+    refusal = "denied the request: [azurepolicy-k8sazurev1uniqueserviceselecto-71] same selector"
+    body = f"[ $3 = history ] && echo 'Error: release: not found' >&2 || echo 'Error: {refusal}' >&2; exit 1"
+    with pytest.raises(MeshkitError, match="same selector") as caught:
+        helm(tmp_path, body).install("consul", "mesh", tmp_path, {}, "")
+    assert "--excluded-ns mesh" in caught.value.hint
+
+
 def test_missing_release_is_none(tmp_path: Path) -> None:
     assert helm(tmp_path, "echo 'Error: release: not found' >&2; exit 1").release("consul", "consul") is None
 
