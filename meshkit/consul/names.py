@@ -57,6 +57,12 @@ The controller's Deployment, Service and webhook configurations have the same na
 delete the Lease.
 """
 
+INJECTOR_PORT = 8080
+"""The pod port on which API servers call the injector's webhooks. The chart has no value for it."""
+
+NETWORK_TEST = "meshkit-network-test"
+"""The name of the webhook configuration with which preflight tests ``INJECTOR_PORT``."""
+
 CONSUL_OBJECTS = "app=consul,release=consul"
 """Label selector for all pods and Jobs of the Consul release."""
 

@@ -20,6 +20,7 @@ from fakes.consul import FakeConsul
 from fakes.controller import FakeController
 from fakes.faults import Killer
 from fakes.kube import FakeCluster, LoadBalancers
+from fakes.network import FakeNetwork
 from fakes.wan import FakeWan
 from meshkit.events import Event
 from meshkit.federation.context import Context
@@ -68,6 +69,7 @@ class FakeFederation:
         self.wan = FakeWan()
         self.events: list[Event] = []
         self.names: dict[str, Sequence[str]] = {}
+        self.networks: dict[str, FakeNetwork] = {}
         self.polls = polls
         for name in names:
             self.add_cluster(name)
@@ -85,6 +87,7 @@ class FakeFederation:
         """Add a cluster. It belongs to the federation when ``federation`` contains it."""
         cluster = FakeCluster(name, self.clock)
         cluster.load_balancers = LoadBalancers(f"203.0.113.{len(self.clusters) + 1}", polls=self.polls)
+        self.networks[name] = FakeNetwork(cluster)
         helm = self.wan.add(name, cluster, polls=self.polls)
         helm.brings = lambda: controller.install(self.wan, name)
         return cluster

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.consul import resources
-from meshkit.consul.names import INJECTOR, INJECTOR_SELECTOR
+from meshkit.consul.names import INJECTOR, INJECTOR_PORT, INJECTOR_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.kubernetes import get_condition, has_condition, kubectl
 from meshkit.model import Datacenter
@@ -58,7 +58,8 @@ def convert_error(error: MeshkitError, primary: Datacenter) -> MeshkitError:
         command = f"{kubectl(primary.context, primary.namespace)} get pods -l {INJECTOR_SELECTOR}"
         return MeshkitError(
             "the webhook of Consul's injector does not respond",
-            hint=f"check that the injector is running: {command}",
+            hint=f"check that firewalls let the API server reach pods on TCP {INJECTOR_PORT}, and that the injector is "
+            f"running: {command}",
             detail=error.message,
             scope=primary.name,
         )

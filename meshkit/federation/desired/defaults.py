@@ -16,6 +16,7 @@ from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.context import Context
 from meshkit.federation.desired import cluster_defaults
+from meshkit.federation.preflight import gateway_api
 from meshkit.model import OFFICIAL_CHART, Datacenter, Federation, host_port
 from meshkit.platforms import catalog
 
@@ -36,6 +37,7 @@ def resolve_defaults(context: Context) -> Context:
             chart_version=federation.chart_version or official.DEFAULT,
             datacenters=tuple(replace(dc, api_server=servers[dc.name]) for dc in federation.datacenters),
         )
+        federation = gateway_api.exclude_existing_crds(replace(context, federation=federation))
     return replace(context, federation=federation)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import Any
 
-from meshkit.consul import images
+from meshkit.consul import gateway_crds, images
 from meshkit.errors import UsageError
 from meshkit.model import Datacenter, Federation
 
@@ -84,6 +84,7 @@ def _keep_cluster_facts(dc: Datacenter, before: Datacenter) -> Datacenter:
         servers=dc.servers or before.servers,
         gateways=dc.gateways or before.gateways,
         api_server=dc.api_server or before.api_server,
+        values=gateway_crds.keep_choice(dc.values, before.values),
         platform=dc.platform or before.platform,
         load_balancer=dc.load_balancer or before.load_balancer,
     )

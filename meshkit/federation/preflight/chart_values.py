@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from meshkit.consul import keys, official, values
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts, releases, server_names
+from meshkit.federation.preflight import gateway_api
+from meshkit.federation.steps import webhook
 from meshkit.model import Datacenter, Federation
 
 PLACEHOLDER_ADDRESS = "192.0.2.1"
@@ -24,15 +26,20 @@ _FAILED = re.compile(r"execution error at \((?P<place>[^)]*)\): (?P<text>.*?)(?:
 _KEY = re.compile(r"\b[a-zA-Z][\w-]*(?:\.[a-zA-Z][\w-]*)+")
 
 
-def find_problems(context: Context, *, render: bool = True) -> Iterator[MeshkitError]:
+def find_problems(
+    context: Context, *, render: bool = True, reachable: Collection[str] | None = None
+) -> Iterator[MeshkitError]:
     """Yield the problems of all datacenters. The light chart needs no check, because it has a schema.
 
-    ``render`` is whether to render the chart with helm if there are no other problems.
+    ``render`` is whether to render the chart with helm if there are no other problems. ``reachable`` are the
+    datacenters whose CRDs to check (default: all).
     """
     federation = context.federation
     if not federation.official:
         return
     found = [problem for dc in federation.datacenters for problem in check_values(federation.with_chart_of(dc), dc)]
+    chosen = [dc for dc in federation.datacenters if reachable is None or dc.name in reachable]
+    found += gateway_api.find_problems(context, chosen)
     yield from found
     if found or not render:
         return
@@ -87,7 +94,9 @@ def _render(context: Context, datacenter: Datacenter) -> MeshkitError | None:
         if not _is_installed(context, datacenter):
             addresses = {dc.name: PLACEHOLDER_ADDRESS for dc in federation.datacenters}
             wanted = values.consul_values(context.federation, datacenter, addresses)
-            helm.template(CONSUL_RELEASE, datacenter.namespace, chart, wanted)
+            rendered = helm.template(CONSUL_RELEASE, datacenter.namespace, chart, wanted)
+            webhook.check_chart(rendered)
+            gateway_api.require_admission(context.kube[datacenter.name], federation, datacenter, rendered)
     except MeshkitError as error:
         return create_chart_error(datacenter, error)
     return None

@@ -17,20 +17,16 @@ from dataclasses import dataclass
 from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.changes import Change
 from meshkit.consul.names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, SERVER_SELECTOR
-from meshkit.consul.values import get_value
 from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.events import Note, Progress
 from meshkit.federation.context import Context
 from meshkit.federation.install.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.removal import custom_resources, uninstall
-from meshkit.federation.removal.custom_resources import GATEWAY_GROUP, Crd
+from meshkit.federation.removal.custom_resources import Crd
 from meshkit.kubernetes import kubectl
 from meshkit.model import Datacenter
 
 TASK = "preflight"
-NON_STANDARD_GATEWAY_KIND = "tcproutes"
-"""The only kind of the Gateway API that the chart installs with ``manageNonStandardCRDs``."""
-
 SHOWN = 3
 
 
@@ -127,7 +123,6 @@ def list_data(kube: Kube, namespace: str) -> Iterator[str]:
 def find_problems(found: StaleResources) -> Iterator[MeshkitError]:
     """Yield errors for existing resources that prevent the installation and that meshkit does not delete."""
     yield from _check_definitions(found)
-    yield from _check_gateway_definitions(found)
     yield from _check_webhooks(found)
     if found.data and not found.installed and not found.federated:
         command = kubectl(found.datacenter.context, found.datacenter.namespace)
@@ -200,23 +195,6 @@ def _check_definitions(found: StaleResources) -> Iterator[MeshkitError]:
                 f"{kubectl(found.datacenter.context)} delete crd {' '.join(names)}",
                 scope=found.datacenter.name,
             )
-
-
-def _check_gateway_definitions(found: StaleResources) -> Iterator[MeshkitError]:
-    """Yield an error if the chart would install CRDs of the Gateway API that already exist, for example on GKE."""
-    foreign = [d.name for d in found.definitions if d.group == GATEWAY_GROUP and d.release != found.release]
-    if get_value(found.datacenter.values, "connectInject.apiGateway.manageExternalCRDs") is False:
-        own = bool(get_value(found.datacenter.values, "connectInject.apiGateway.manageNonStandardCRDs"))
-        foreign = [name for name in foreign if own and name.startswith(f"{NON_STANDARD_GATEWAY_KIND}.")]
-    if foreign:
-        has_routes = any(name.startswith(f"{NON_STANDARD_GATEWAY_KIND}.") for name in foreign)
-        wanted = f"manageExternalCRDs: false, manageNonStandardCRDs: {str(not has_routes).lower()}"
-        yield MeshkitError(
-            f"CRDs of the Gateway API already exist: {uninstall.format_names(foreign, SHOWN)}",
-            hint="exclude these CRDs from Consul's chart: in mesh.yaml, set "
-            f"datacenters.{found.datacenter.name}.values.connectInject.apiGateway to {{{wanted}}}",
-            scope=found.datacenter.name,
-        )
 
 
 def _check_webhooks(found: StaleResources) -> Iterator[MeshkitError]:

@@ -1,11 +1,11 @@
 """Check all clusters, and report all their problems together before anything changes.
 
-Afterwards, delete unused resources of an earlier installation of the official chart.
+Afterwards, delete unused resources of an earlier installation of the official chart, and test the connections that
+this chart needs.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
@@ -14,12 +14,19 @@ from meshkit.changes import Change
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.install.manifests import FEDERATION_CONFIGMAP
-from meshkit.federation.preflight import chart_values, cluster_facts, cluster_requirements, stale_resources
+from meshkit.federation.preflight import (
+    chart_values,
+    cluster_facts,
+    cluster_requirements,
+    network,
+    stale_resources,
+)
 from meshkit.federation.preflight.cluster_facts import ClusterFacts, Marker
 from meshkit.federation.preflight.stale_resources import StaleResources
 from meshkit.federation.state.state_directory import State, known
+from meshkit.federation.steps import webhook
 from meshkit.federation.upgrade import chart_changes
-from meshkit.kubernetes import kubectl
+from meshkit.kubernetes import kubectl, parse_version
 from meshkit.model import Datacenter
 from meshkit.pki import inspect
 from meshkit.platforms.catalog import get_platform
@@ -32,8 +39,8 @@ MINIMUM_VERSION = (1, 25)
 
 
 def plan(context: Context) -> tuple[Change, ...]:
-    """Check all clusters. Return the stale resources that ``act`` deletes, or raise an error with all problems."""
-    return check_clusters(context, has_consul=context.federation.gitops)
+    """Check all clusters. Return what ``act`` deletes and tests, or raise an error with all problems."""
+    return (*check_clusters(context, has_consul=context.federation.gitops), *network.plan(context))
 
 
 def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
@@ -47,6 +54,7 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
             problems.append(found)
     problems += find_problems(seen, context.state, [dc.name for dc in context.federation.datacenters])
     problems += cluster_requirements.find_problems(context.federation, seen)
+    problems += webhook.check_versions(context, {name: facts.version for name, facts in seen.items()})
     identity = context.state.identity()
     upgrades = list(
         chart_changes.find_chart_changes(context.federation, identity.federation if identity else None, seen)
@@ -57,7 +65,7 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
     helm_problems = list(_check_helm(context))
     # The chart's version is certain only after all clusters responded.
     render = not helm_problems and not upgrades and len(seen) == len(context.federation.datacenters)
-    problems += (*helm_problems, *chart_values.find_problems(context, render=render))
+    problems += (*helm_problems, *chart_values.find_problems(context, render=render, reachable=seen))
     if len(problems) == 1:
         raise problems[0]
     if problems:
@@ -73,14 +81,12 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
 
 
 def act(context: Context) -> None:
-    """Delete stale resources of an earlier installation."""
-
-    def delete(dc: Datacenter) -> None:
-        found = stale_resources.observe(context, dc)
-        if found:
-            stale_resources.delete(context, found)
-
-    context.each(delete)
+    """Delete stale resources of an earlier installation, then test the network."""
+    if not context.federation.gitops:
+        found = _find_stale_resources(context, [dc.name for dc in context.federation.datacenters])
+        stale = {each.datacenter: each for each in found if any(stale_resources.list_deletions(each))}
+        context.each(lambda dc: stale_resources.delete(context, stale[dc]), stale)
+    network.act(context)
 
 
 def _find_stale_resources(context: Context, seen: Collection[str]) -> list[StaleResources]:
@@ -126,8 +132,8 @@ def find_problems(
 
 
 def _check_version(cluster: ClusterFacts) -> Iterator[MeshkitError]:
-    numbers = re.match(r"v(\d+)\.(\d+)", cluster.version)
-    if numbers and (int(numbers[1]), int(numbers[2])) < MINIMUM_VERSION:
+    numbers = parse_version(cluster.version)
+    if numbers and numbers < MINIMUM_VERSION:
         yield MeshkitError(
             f"Kubernetes {cluster.version} is not supported",
             hint="upgrade the cluster to Kubernetes 1.25 or later",
@@ -140,10 +146,12 @@ def _check_permissions(cluster: ClusterFacts) -> Iterator[MeshkitError]:
         where = f" in namespace {p.namespace}" if p.namespace else ""
         resource = f"{p.resource}.{p.group}" if p.group else p.resource
         flag = f" -n {p.namespace}" if p.namespace else ""
+        kind, _, part = p.resource.partition("/")  # kubectl would take the subresource for an object's name
+        asked = (f"{kind}.{p.group}" if p.group else kind) + (f" --subresource {part}" if part else "")
         yield MeshkitError(
             f"no permission to {p.verb} {resource}{where}",
             hint="ask a cluster administrator for this permission, then check it: "
-            f"{kubectl(cluster.context or 'CONTEXT')} auth can-i {p.verb} {resource}{flag}",
+            f"{kubectl(cluster.context or 'CONTEXT')} auth can-i {p.verb} {asked}{flag}",
             scope=cluster.datacenter,
         )
 
@@ -155,7 +163,7 @@ def _check_objects(cluster: ClusterFacts) -> Iterator[MeshkitError]:
         found = get_platform(cluster.platform)
         missing = f"StorageClass {wanted}" if wanted else "default StorageClass"
         platform = f" ({found.title}: {found.storage})" if found else ""
-        hint = (
+        hint = cluster_requirements.find_storage_hint(cluster) or (
             f"set values.server.storageClass to an existing StorageClass, or choose a default{platform}: "
             f"{command} annotate storageclass NAME storageclass.kubernetes.io/is-default-class=true"
         )
@@ -171,8 +179,7 @@ def _check_objects(cluster: ClusterFacts) -> Iterator[MeshkitError]:
     if cluster.lives_in:
         yield MeshkitError(
             f"meshkit already installed Consul in namespace {cluster.lives_in} of this cluster",
-            hint="remove the cluster from its federation with meshkit leave or meshkit destroy, or use that namespace: "
-            f"--namespace {cluster.lives_in}",
+            hint=f"remove the cluster from its federation first, or use that namespace: --namespace {cluster.lives_in}",
             scope=name,
         )
     for foreign in cluster.foreign_consul:
@@ -195,7 +202,8 @@ def _check_membership(cluster: ClusterFacts, state: State) -> Iterator[MeshkitEr
     elif marker.federation_id != identity.id:
         yield MeshkitError(
             f"the cluster belongs to another federation named {marker.federation}",
-            hint="remove the cluster from that federation first, with meshkit leave or meshkit destroy",
+            hint="remove the cluster from that federation first, on a machine that manages it: "
+            f"meshkit leave --federation {marker.federation} {marker.datacenter}",
             scope=cluster.datacenter,
         )
     elif marker.ca_fingerprint not in {ca.fingerprint for ca in inspect.inspect_all(certificate)}:

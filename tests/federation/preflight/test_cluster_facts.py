@@ -50,7 +50,7 @@ def test_required_permissions_cover_light_chart(world: FakeFederation, monkeypat
         teardown.remove_datacenters(context, world.federation.datacenters, lambda _: "")
     asked = {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul")}
     assert len(used) > 15
-    assert used - ANYONE_MAY - asked == set()
+    assert used - ANYONE_MAY - asked == {("get", "validatingwebhookconfigurations")}, "only this one is optional"
 
 
 def test_required_permissions_cover_official_chart(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -38,7 +37,9 @@ def cluster(world: FakeFederation) -> FakeCluster:
 
 
 def plan(world: FakeFederation) -> list[tuple[str, str, str]]:
-    return [(change.action, change.what, change.why) for change in preflight.plan(world.context())]
+    """Return the changes, without the network test."""
+    changes = preflight.plan(world.context())
+    return [(change.action, change.what, change.why) for change in changes if change.action != "verify"]
 
 
 def find_problem(world: FakeFederation) -> MeshkitError:
@@ -66,14 +67,14 @@ def create_gateway_crd(plural: str, kind: str = "Gateway", **annotations: str) -
 
 
 def test_new_clusters_need_no_changes(world: FakeFederation) -> None:
-    assert preflight.plan(world.context()) == ()
+    assert plan(world) == []
     preflight.act(world.context())
 
 
 def test_light_chart_ignores_existing_crds(world: FakeFederation, cluster: FakeCluster) -> None:
     cluster.put(definition("ServiceIntentions", annotations=OTHER))
     world.federation = FakeFederation().federation
-    assert preflight.plan(world.context()) == ()
+    assert plan(world) == []
 
 
 def test_crds_of_another_release_are_a_problem(world: FakeFederation, cluster: FakeCluster) -> None:
@@ -91,51 +92,13 @@ def test_crds_without_release_are_a_problem(world: FakeFederation, cluster: Fake
     assert error.hint.endswith("kubectl --context aks delete crd serviceintentions.consul.hashicorp.com")
 
 
-@pytest.mark.parametrize(
-    ("plurals", "settings", "wanted"),
-    [
-        pytest.param(("gateways",), {}, "manageExternalCRDs: false, manageNonStandardCRDs: true", id="standard CRDs"),
-        pytest.param(
-            ("gateways", "tcproutes"), {}, "manageExternalCRDs: false, manageNonStandardCRDs: false", id="all CRDs"
-        ),
-        pytest.param(
-            ("tcproutes",),
-            {"manageExternalCRDs": False, "manageNonStandardCRDs": True},
-            "manageExternalCRDs: false, manageNonStandardCRDs: false",
-            id="non-standard CRD",
-        ),
-        pytest.param(
-            ("gateways",), {"manageExternalCRDs": False, "manageNonStandardCRDs": True}, "", id="excluded standard CRDs"
-        ),
-        pytest.param(("gateways", "tcproutes"), {"manageExternalCRDs": False}, "", id="all excluded"),
-    ],
-)
-def test_gateway_api_crds_are_a_problem_unless_values_exclude_them(
-    world: FakeFederation, cluster: FakeCluster, plurals: tuple[str, ...], settings: dict[str, bool], wanted: str
-) -> None:
-    for plural in plurals:
-        cluster.put(create_gateway_crd(plural))
-    values = {"connectInject": {"apiGateway": settings}}
-    aks, eks = world.federation.datacenters
-    world.federation = replace(world.federation, datacenters=(replace(aks, values=values), eks))
-    if not wanted:
-        assert preflight.plan(world.context()) == ()
-        return
-    error = find_problem(world)
-    assert error.message.startswith("aks: CRDs of the Gateway API already exist: ")
-    assert error.hint == (
-        "exclude these CRDs from Consul's chart: in mesh.yaml, set datacenters.aks.values.connectInject.apiGateway to "
-        f"{{{wanted}}}"
-    )
-
-
 def test_webhooks_without_service_are_deleted(world: FakeFederation, cluster: FakeCluster) -> None:
     cluster.put(create_webhooks(annotations=HELM))
     why = f"its Service does not exist: Service consul/{INJECTOR}"
     assert plan(world) == [("delete", f"mutatingwebhookconfiguration/{INJECTOR}", why)]
     preflight.act(world.context())
     assert cluster.find(WEBHOOKS) is None
-    assert preflight.plan(world.context()) == ()
+    assert plan(world) == []
 
 
 @pytest.mark.parametrize(
@@ -194,7 +157,7 @@ def test_stuck_crds_are_deleted(world: FakeFederation, cluster: FakeCluster) -> 
     preflight.act(world.context())
     assert cluster.find(INTENTIONS) is None
     assert cluster.every("ServiceIntentions") == []
-    assert preflight.plan(world.context()) == ()
+    assert plan(world) == []
 
 
 def test_stuck_routes_are_deleted(world: FakeFederation, cluster: FakeCluster) -> None:
@@ -229,7 +192,7 @@ def test_existing_data_is_a_problem(world: FakeFederation, cluster: FakeCluster)
 def test_existing_custom_resources_are_noted(world: FakeFederation, cluster: FakeCluster) -> None:
     cluster.put(definition("ServiceIntentions", annotations=HELM))
     cluster.put({"kind": "ServiceIntentions", "metadata": {"name": "cart", "namespace": "default"}, "spec": {}})
-    assert preflight.plan(world.context()) == ()
+    assert plan(world) == []
     found = [(e.scope, e.text) for e in world.events if isinstance(e, Note)]
     assert found == [("aks", "the new Consul will use 1 existing custom resources of an earlier installation")]
 
@@ -240,12 +203,13 @@ def test_resources_of_existing_release_are_kept(mesh: FakeFederation) -> None:
     for cluster in mesh.clusters.values():
         cluster.put({"kind": "Lease", "metadata": {"name": LEASE.name, "namespace": "consul"}})
         cluster.put({"kind": "ServiceAccount", "metadata": {"name": "a", "namespace": "consul", "labels": LABELS}})
-    assert preflight.plan(mesh.context()) == ()
+    assert plan(mesh) == []
 
 
 def test_problems_of_all_clusters_are_reported_together(world: FakeFederation) -> None:
     world.clusters["aks"].put(definition("ServiceIntentions", annotations=OTHER))
     world.clusters["aks"].put(create_gateway_crd("gateways"))
+    world.clusters["aks"].groups.add("gateway.networking.k8s.io")
     world.clusters["eks"].faults.unreachable = True
     with pytest.raises(CombinedError, match="preflight found 3 problems"):
         preflight.plan(world.context())

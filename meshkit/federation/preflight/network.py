@@ -1,0 +1,142 @@
+"""Test the connections that only the official chart needs, before Consul is installed.
+
+- Each API server calls the injector's webhooks. A temporary webhook takes the same path. The pod proxy may not, because
+  it connects to the pod's address, whereas webhooks can use the Service's.
+- The primary's servers call each secondary's API server to verify logins, and trust only that cluster's CA.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from urllib.parse import urlsplit
+
+from meshkit.backends.base import Ref
+from meshkit.changes import Change
+from meshkit.consul.names import PROBE
+from meshkit.consul.values import get_value
+from meshkit.errors import CombinedError, ForbiddenError, MeshkitError
+from meshkit.federation.context import Context
+from meshkit.federation.install import manifests, workloads
+from meshkit.federation.install.pods import PodError
+from meshkit.federation.preflight import cluster_facts, network_pods
+from meshkit.federation.preflight import network_results as results
+from meshkit.federation.preflight.network_pods import PORT_TEST, WEBHOOK
+from meshkit.kubernetes import kubectl
+from meshkit.model import Datacenter
+
+SKIP = "MESHKIT_SKIP_NETWORK_TEST"
+
+
+@dataclass(frozen=True)
+class _Scope:
+    """The clusters in which to test the injector's port, and the URLs of the API servers to test from the primary."""
+
+    ports: Sequence[Datacenter]
+    urls: Mapping[Datacenter, str]
+
+
+def plan(context: Context) -> tuple[Change, ...]:
+    """Return the tests that ``act`` runs, and the webhooks of killed runs that it deletes."""
+    new = _find_new(context)
+    scope, why = _find_scope(context, new), "not tested yet, because the test needs a pod"
+    changes = [Change("delete", str(WEBHOOK), dc.name, "left by an interrupted run") for dc in _find_left(context, new)]
+    changes += (Change("verify", PORT_TEST, dc.name, why) for dc in scope.ports)
+    doubts = context.each(lambda dc: _find_doubt(context, scope.urls[dc]), scope.urls)
+    for dc, url in scope.urls.items():
+        what = f"that pods in {context.federation.primary.name} reach the API server {url}"
+        changes.append(Change("verify", what, dc.name, "; ".join(filter(None, (why, doubts[dc.name])))))
+    return tuple(changes)
+
+
+def act(context: Context) -> None:
+    """Run the tests in all clusters at the same time. Raise an error with all connections that are blocked.
+
+    Report a test that has no result with a note, because the installation may still succeed.
+    """
+    new, primary = _find_new(context), context.federation.primary
+    scope = _find_scope(context, new)
+    context.each(lambda dc: network_pods.delete(context, dc), _find_left(context, new))
+    context.each(lambda dc: _create_namespace(context, dc), scope.ports)
+    involved = [dc for dc in context.federation.datacenters if dc in scope.ports or (dc is primary and scope.urls)]
+
+    def test(dc: Datacenter) -> list[MeshkitError]:
+        return network_pods.run(context, dc, scope.urls if dc.primary else {}, has_port=dc in scope.ports)
+
+    problems = tuple(problem for found in context.each(test, involved).values() for problem in found)
+    if problems:
+        error = _combine(context, problems)
+        for note in filter(None, context.each(lambda dc: _describe_namespace(context, dc), scope.ports).values()):
+            error.add_note(note)
+        raise error
+
+
+def _combine(context: Context, problems: tuple[MeshkitError, ...]) -> CombinedError:
+    hint = "fix this and run the command again"
+    if not all(isinstance(problem, PodError) for problem in problems):
+        # A federation can't change its chart.
+        who = "Or use" if context.state.identity() is None else "Only a new federation can use"
+        hint += f". {who} the chart that needs neither the injector's port nor other API servers: --chart light"
+    number = f"{len(problems)} problems" if len(problems) > 1 else "a problem"
+    return CombinedError(f"the network test found {number}, and meshkit installed nothing", problems, hint=hint)
+
+
+def _describe_namespace(context: Context, dc: Datacenter) -> str:
+    """Return how to delete the namespace if meshkit created it and ``destroy`` can't find it, or an empty string."""
+    kube = context.kube[dc.name]
+    labels = get_value(kube.get(Ref("Namespace", dc.namespace)), "metadata.labels") or {}
+    if not manifests.MANAGED.items() <= labels.items() or cluster_facts.read_marker(kube, dc.namespace):
+        return ""
+    return f"left in {dc.name}: namespace {dc.namespace}. To delete it: {kubectl(dc.context)} delete ns {dc.namespace}"
+
+
+def _find_new(context: Context) -> list[Datacenter]:
+    """Return the datacenters without a mesh probe. meshkit installs the probe only after Consul's injector works."""
+    found = context.each(lambda dc: workloads.has_object(context, dc, "Deployment", PROBE))
+    return [dc for dc in context.federation.datacenters if not found[dc.name]]
+
+
+def _find_scope(context: Context, new: Sequence[Datacenter]) -> _Scope:
+    """Return the connections that Consul doesn't use yet."""
+    federation, identity = context.federation, context.state.identity()
+    if not federation.official or os.environ.get(SKIP) == "1":
+        return _Scope((), {})
+    before = {dc.name: _get_url(dc) for dc in identity.federation.secondaries} if identity else {}
+    has_new_primary = federation.primary in new
+    changed = (dc for dc in federation.secondaries if has_new_primary or dc in new or _has_moved(dc, before))
+    return _Scope(new, {dc: _get_url(dc) for dc in changed})
+
+
+def _has_moved(datacenter: Datacenter, before: Mapping[str, str]) -> bool:
+    return before.get(datacenter.name) not in (None, "", _get_url(datacenter))
+
+
+def _get_url(datacenter: Datacenter) -> str:
+    return str(get_value(datacenter.values, "global.federation.k8sAuthMethodHost") or datacenter.api_server).rstrip("/")
+
+
+def _find_doubt(context: Context, url: str) -> str:
+    try:
+        return results.find_doubt(url, context.resolve(urlsplit(url).hostname or ""))
+    except ValueError:
+        return "the URL is invalid"
+
+
+def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
+    """Return the datacenters that have the webhook of a killed run. That run may have used the other chart."""
+
+    def has_webhook(dc: Datacenter) -> bool:
+        try:
+            return context.kube[dc.name].get(WEBHOOK) is not None
+        except ForbiddenError:  # the light chart doesn't need this permission
+            return False
+
+    found = context.each(has_webhook, new)
+    return [dc for dc in new if found[dc.name]]
+
+
+def _create_namespace(context: Context, dc: Datacenter) -> None:
+    kube = context.kube[dc.name]
+    if kube.get(Ref("Namespace", dc.namespace)) is None:
+        kube.apply(manifests.create_namespace(dc.namespace))
