@@ -40,7 +40,7 @@ def jobs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     job = {"kind": "Job", "metadata": {"name": official_chart.ACL_JOB, "namespace": "consul"}}
 
     def complete(cluster: FakeCluster, manifest: Manifest) -> Manifest:
-        if manifest["kind"] == "Job":
+        if (manifest["kind"], manifest["metadata"]["name"]) == ("Job", official_chart.ACL_JOB):
             clusters.append(cluster.context)
             manifest = manifest | {"status": {"conditions": [{"type": "Complete", "status": "True"}]}}
         return create(cluster, manifest)

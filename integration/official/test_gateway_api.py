@@ -1,0 +1,74 @@
+"""Test that preflight asks the API server's admission policies about the chart's CRDs of the Gateway API."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from federation.mesh import Mesh, wait_for
+
+from meshkit.consul.gateway_crds import GROUP
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+STANDIN = Path(__file__).parents[2] / "tests" / "standin" / "consul"
+STANDARD = {"gatewayclasses": "GatewayClass", "gateways": "Gateway", "httproutes": "HTTPRoute"}
+POLICY = "standard-channel-only"
+
+
+def create_crd(plural: str, kind: str, version: str) -> dict[str, Any]:
+    metadata = {"name": f"{plural}.{GROUP}", "annotations": {"api-approved.kubernetes.io": "unapproved, a test"}}
+    served = {"name": version, "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object"}}}
+    spec = {"group": GROUP, "scope": "Cluster", "names": {"plural": plural, "kind": kind}, "versions": [served]}
+    crd = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    return crd | {"metadata": metadata, "spec": spec}
+
+
+def create_policy() -> list[dict[str, Any]]:
+    """Return a policy that denies the TCPRoute CRD, like GKE's, and its binding."""
+    rule = {"apiGroups": ["apiextensions.k8s.io"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["*"]}
+    check = {"expression": "object.spec.names.kind != 'TCPRoute'"}
+    common = {"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": POLICY}}
+    policy = {"matchConstraints": {"resourceRules": [rule]}, "validations": [check]}
+    binding = {"policyName": POLICY, "validationActions": ["Deny"]}
+    return [
+        common | {"kind": "ValidatingAdmissionPolicy", "spec": policy},
+        common | {"kind": "ValidatingAdmissionPolicyBinding", "spec": binding},
+    ]
+
+
+@pytest.fixture
+def context(unfederated: Mesh) -> Iterator[str]:
+    """Return a cluster with the standard CRDs."""
+    name, kinds = unfederated.names[0], STANDARD | {"referencegrants": "ReferenceGrant"}
+    crds = [create_crd(plural, kind, "v1beta1") for plural, kind in kinds.items()]
+    unfederated.lab.apply(name, "default", *crds)
+    wait_for(lambda: f"{GROUP}/" in unfederated.lab.kubectl(name, "api-versions"), "the API group")
+    yield name
+    everything = json.dumps({"apiVersion": "v1", "kind": "List", "items": [*crds, *create_policy()]})
+    unfederated.lab.kubectl(name, "delete", "--ignore-not-found", "-f", "-", text=everything)
+
+
+def test_existing_crds_are_used_unless_policy_denies_missing_one(
+    unfederated: Mesh, context: str, tmp_path: Path
+) -> None:
+    lab, tcp = unfederated.lab, json.dumps(create_crd("tcproutes", "TCPRoute", "v1alpha2"))
+    chart = shutil.copytree(STANDIN, tmp_path / "consul")
+    condition = "{{- if .Values.connectInject.apiGateway.manageNonStandardCRDs }}"
+    (chart / "templates" / "crd.yaml").write_text(f"{condition}\n{tcp}\n{{{{- end }}}}\n")
+    command = ("federate", context, "--chart", str(chart), "--dry-run")
+
+    assert "using the cluster's CRDs of the Gateway API" in lab.meshkit(*command).stderr
+    assert "tcproutes" not in lab.kubectl(context, "get", "crd")
+
+    lab.apply(context, "default", *create_policy())
+    attempt = ("create", "--dry-run=server", "-f", "-")
+    wait_for(lambda: not lab.kubectl(context, *attempt, text=tcp, check=False), "the policy's effect")
+    said = lab.meshkit(*command, check=False).stderr
+    assert f"the cluster refuses the CRD tcproutes.{GROUP}" in said
+    assert POLICY in said
+    assert "--chart-version 2.0.3" in said
