@@ -1,4 +1,4 @@
-"""Simulate the pods and the webhook of the network test. integration/official/test_network.py runs the real ones."""
+"""Simulate the pods and the webhook of the network test. The integration tests run the real ones."""
 
 from __future__ import annotations
 
