@@ -43,8 +43,8 @@ def serve(connection: socket.socket) -> None:
             return
         if fault == "slow":
             time.sleep(SLOW_S)
-        status = "503 Service Unavailable" if fault == "error" else "200 OK"
-        body = os.environ["NAME"] + "\n"
+        status = "503 Service Unavailable" if fault in ("error", "relay") else "200 OK"
+        body = "no healthy upstream" if fault == "relay" else os.environ["NAME"] + "\n"
         head = f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\nConnection: close\r\n\r\n"
         connection.sendall((head + body).encode())
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from federation.mesh import Mesh
 from tracing import workload
-from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways
+from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways, tokens
 from tracing.clock import shifted
 from tracing.workload import Upstream, Workload
 from tracing.world import World
@@ -54,6 +54,7 @@ def test_working_path_is_healthy_within_ten_seconds(world: World) -> None:
 
     assert (seen["verdict"], seen["cause"], seen["exit_code"]) == ("healthy", None, 0), seen
     assert [hop["verdict"] for hop in seen["hops"]] == ["passes"] * 7
+    assert (seen["other_findings"], seen["unavailable"]) == ([], {})
     assert all(hop["took_s"] for hop in seen["hops"][2:])
     assert any(seen["tag"] in line for line in seen["observations"])
     assert seen["took_s"] < MAX_S
@@ -67,6 +68,17 @@ def test_denied_path_exits_with_1(world: World) -> None:
 
     assert (seen["verdict"], seen["cause"]["code"], seen["exit_code"]) == ("broken", "intention_deny", 1), seen
     assert seen["cause"]["fix"].endswith("meshkit allow frontend backend")
+
+
+def test_token_for_one_datacenter_is_named(world: World) -> None:
+    """The trace finds the token in the real Envoy, and asks the real Consul for its rights."""
+    with tokens.identity_for_one_datacenter(world):
+        seen = world.command()
+    world.mends()
+
+    assert (seen["cause"]["code"], seen["exit_code"]) == ("token_lacks_right", 1), seen
+    assert f"service:read on backend in {world.destination.datacenter}" in seen["cause"]["evidence"]
+    assert world.source.token not in json.dumps(seen)
 
 
 @pytest.mark.measures_time
@@ -110,5 +122,7 @@ def test_trace_names_cause(world: World, breakage: Breakage) -> None:
     named = seen["cause"] and seen["cause"]["code"]
     assert (named, seen["first_broken"]) == (breakage.code, breakage.hop), json.dumps(seen, indent=1)
     assert breakage.verdict in ("any", seen["verdict"])
+    assert all(word in seen["cause"]["evidence"] for word in breakage.words), seen["cause"]
+    assert not any(placed.token in json.dumps(seen) for placed in (world.source, world.destination))
     assert seen["cause"]["fix"]
     assert "{" not in seen["cause"]["fix"]

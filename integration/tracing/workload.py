@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -58,6 +59,7 @@ class Workload:
     upstreams: Sequence[Upstream] = ()
     address: str = ""
     proxy: Mapping[str, Any] = field(default_factory=dict)
+    token: str = field(default_factory=lambda: str(uuid.uuid4()), repr=False)
 
     @property
     def node(self) -> str:
@@ -160,11 +162,36 @@ def deregister(context: Context, datacenter: str, node: str, service: str = "") 
     consul._request("put", "/v1/catalog/deregister", body=body)
 
 
+def write_token(context: Context, workload: Workload, **body: Any) -> None:
+    """Write the sidecar's token, by default with a service identity. Wait until all datacenters have a global token."""
+    whole = {"Description": f"sidecar of {workload.name}"} | (
+        body or {"ServiceIdentities": [{"ServiceName": workload.name}]}
+    )
+    writer = context.consul(workload.datacenter if body.get("Local") else context.federation.primary.name)
+    writer.write_token(workload.token, str(uuid.uuid4()), whole)
+    written = writer.token(workload.token)
+    assert written
+
+    def is_replicated() -> bool:
+        copies = (context.consul(dc.name).token(workload.token) for dc in context.federation.datacenters)
+        return all(copy and copy["Hash"] == written["Hash"] for copy in copies)
+
+    wait_until(lambda: bool(body.get("Local")) or is_replicated(), STARTED_S, "a replicated token")
+
+
+def delete_token(context: Context, workload: Workload) -> None:
+    """Delete the sidecar's token, and wait until no datacenter has it."""
+    consul = context.consul(workload.datacenter)
+    if token := consul.token(workload.token):
+        consul.delete_token(token["AccessorID"])
+    servers = [context.consul(dc.name) for dc in context.federation.datacenters]
+    wait_until(lambda: not any(each.token(workload.token) for each in servers), STARTED_S, "a deleted token")
+
+
 def start(lab: Lab, context: Context, workload: Workload) -> Workload:
     """Start the workload, wait until its sidecar is ready, and return it with its address."""
-    held = context.state.secrets()
-    assert held
-    token = base64.b64encode(held.tokens["bootstrap"].reveal().encode()).decode()
+    write_token(context, workload)
+    token = base64.b64encode(workload.token.encode()).decode()
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": TOKEN_SECRET}, "data": {"value": token}}
     where = ("-n", NAMESPACE)
     lab.kubectl(workload.datacenter, *where, "apply", "-f", "-", text=json.dumps(secret))
@@ -186,6 +213,7 @@ def stop(lab: Lab, context: Context, workload: Workload) -> None:
     things = (f"pod/{workload.name}", f"secret/{TOKEN_SECRET}")
     lab.kubectl(workload.datacenter, "-n", NAMESPACE, "delete", *things, "--ignore-not-found")
     deregister(context, workload.datacenter, workload.node)
+    delete_token(context, workload)
 
 
 def switch(lab: Lab, workload: Workload, mode: str) -> None:

@@ -89,6 +89,43 @@ class World:
         """Return the client of a datacenter's Consul servers."""
         return self.context.consul(datacenter)
 
+    @property
+    def primary(self) -> Any:
+        """Return the client of the primary datacenter's Consul servers."""
+        return self.consul(self.context.federation.primary.name)
+
+    def refresh(self) -> None:
+        """Change and restore both sidecars' registrations, because Consul applies new rights only after a change."""
+        for placed in (self.source, self.destination):
+            self.register(placed.sidecar(Config={"xds_fetch_timeout_ms": 2001}), placed.datacenter)
+            self.register(placed.sidecar(), placed.datacenter)
+
+    @contextmanager
+    def http(self, **more: Any) -> Iterator[None]:
+        """Make both sidecars use HTTP until the context exits. ``more`` are other fields of the service-defaults."""
+        self.config("service-defaults", self.destination.name, Protocol="http", **more)
+        self.wait_for(lambda: self.uses_http(self.source) and self.uses_http(self.destination), "HTTP listeners")
+        self.mends()
+        yield
+        self.no_config("service-defaults", self.destination.name)
+
+    def uses_http(self, placed: Workload) -> bool:
+        """Return whether a workload's Envoy has an active HTTP listener from Consul."""
+        path = "/config_dump?resource=dynamic_listeners&mask=active_state"
+        return (
+            "HttpConnectionManager"
+            in self.context.kube[placed.datacenter].loopback_get(placed.name, NAMESPACE, 19000, (path,))[0]
+        )
+
+    @contextmanager
+    def upstream(self, **config: Any) -> Iterator[None]:
+        """Set the Config of the source's upstream until the context exits."""
+        entry = self.source.sidecar()
+        entry["Service"]["Proxy"]["Upstreams"][0]["Config"] = config
+        self.register(entry, self.source.datacenter)
+        yield
+        self.register(self.source.sidecar(), self.source.datacenter)
+
     def register(self, entry: Manifest, datacenter: str = "") -> None:
         """Write a catalog entry. The default datacenter is the destination's."""
         workload.register(self.context, datacenter or self.destination.datacenter, entry)

@@ -32,6 +32,8 @@ def _parse_instance(entry: Document) -> Instance:
         local if proxy else ("", 0),
         tuple(_parse_upstream(upstream) for upstream in proxy.get("Upstreams") or () if _has_datacenter(upstream)),
         proxy.get("Mode") == "transparent",
+        str(service.get("Service") or ""),
+        proxy.get("Config") or {},
     )
 
 
@@ -52,6 +54,7 @@ def _parse_upstream(upstream: Document) -> Upstream:
         str(upstream.get("Datacenter") or ""),
         int(upstream.get("LocalBindPort") or 0),
         str((upstream.get("MeshGateway") or {}).get("Mode") or ""),
+        upstream.get("Config") or {},
     )
 
 

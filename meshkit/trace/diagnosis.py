@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from meshkit.trace import measurement_keys, request_progress
+from meshkit.trace import measurement_keys, request_progress, responder
 from meshkit.trace.cause import Finding, Severity, evaluate
-from meshkit.trace.causes import ALL_CAUSES
+from meshkit.trace.causes import ALL_CAUSES, config_entries, replies
 from meshkit.trace.components import envoys
 from meshkit.trace.evidence import Evidence, describe_errors
 from meshkit.trace.hops import PATH, Hop, order
@@ -21,6 +21,7 @@ Verdict = Literal["healthy", "degraded", "broken", "unknown"]
 HopVerdict = Literal["passes", "broken", "degraded", "not reached", "unknown"]
 NEXT: dict[Hop, Hop] = dict(zip(PATH, (*PATH[1:], PATH[-1]), strict=True))
 MOST_SEVERE_FIRST: tuple[Severity, ...] = ("error", "suspected", "warning", "note")
+SYMPTOMS = frozenset(cause.code for cause in replies.SYMPTOMS)
 
 
 @dataclass(frozen=True)
@@ -52,7 +53,9 @@ class Diagnosis:
 def diagnose(evidence: Evidence) -> Diagnosis:
     """Evaluate all causes and return the diagnosis."""
     findings = [finding for cause in ALL_CAUSES for finding in evaluate(evidence, cause)]
-    cause = _select_cause(evidence, findings)
+    symptoms = [finding for finding in findings if finding.code in SYMPTOMS]
+    findings = [finding for finding in findings if finding.code not in SYMPTOMS]
+    cause = _find_root_cause(evidence, findings) or next(iter(symptoms), None)
     verdict = _get_verdict(evidence, cause)
     first = _find_first_broken(evidence, verdict, cause)
     others = [finding for finding in findings if finding is not cause]
@@ -70,6 +73,14 @@ def diagnose(evidence: Evidence) -> Diagnosis:
         evidence.took_s,
         evidence.request.tag if evidence.request else "",
     )
+
+
+def _find_root_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
+    """Return the selected cause, or the config entry that differs between datacenters and leads to that cause."""
+    cause = _select_cause(evidence, findings)
+    if cause is None or not config_entries.explains(evidence, cause):
+        return cause
+    return next((each for each in findings if (each.code, each.severity) == (config_entries.CODE, "suspected")), cause)
 
 
 def _select_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
@@ -152,7 +163,6 @@ def _get_time(evidence: Evidence, hop: Hop) -> float | None:
 
 
 def _describe(evidence: Evidence, hop: Hop) -> str:
-    request = evidence.request
     if "sidecar" in hop or "gateway" in hop:
         proxy = next((proxy for proxy, _, at in envoys(evidence) if at == hop), None)
         if proxy is None:
@@ -166,6 +176,13 @@ def _describe(evidence: Evidence, hop: Hop) -> str:
         chain = evidence.source.consul.chain if evidence.source.consul else None
         shown = ", ".join(f"{target.service} in {target.datacenter}" for target in chain.targets) if chain else ""
         return f"resolves to {shown}" if shown else "unknown"
+    return _describe_response(evidence)
+
+
+def _describe_response(evidence: Evidence) -> str:
+    request = evidence.request
+    if request and (answering := responder.find_responder(evidence)):
+        return f"no response; the {answering} returned HTTP status {request.status}"
     if request and request.ended == "answered":
         return f"HTTP status {request.status}" if request.status else "response is not HTTP"
     return "no response"

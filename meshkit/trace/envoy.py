@@ -14,13 +14,14 @@ from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from typing import Any
 
+from meshkit.trace.listeners import parse_duration, parse_listeners
 from meshkit.trace.proxy import EnvoyCluster, Proxy, ProxyCertificate
 
 ADMIN_PORT = 19000
 """The port on loopback that Consul sets in every bootstrap configuration."""
 
 SERVER_INFO, CERTS, CLUSTERS, CONFIG = "/server_info", "/certs", "/clusters?format=json", "/config_dump?include_eds"
-STATS = "/stats?format=json"
+STATS, BOOTSTRAP = "/stats?format=json", "/config_dump?mask=bootstrap.dynamic_resources"
 READY_LISTENER = "envoy_ready_listener"
 OWN = (
     "cluster.self_admin.",
@@ -75,6 +76,12 @@ def parse_counters(text: str) -> dict[str, int]:
         for entry in parse_document(text).get("stats") or ()
         if isinstance(entry.get("value"), int) and not any(own in entry["name"] for own in OWN)
     }
+
+
+def parse_token(text: str) -> str:
+    """Return the ACL token that an Envoy's bootstrap configuration sends to Consul, or an empty string."""
+    found = re.search(r'"key":\s*"x-consul-token",\s*"value":\s*"([^"]*)"', text)
+    return found[1] if found else ""
 
 
 def get_increases(before: Mapping[str, int], after: Mapping[str, int]) -> dict[str, int]:
@@ -133,14 +140,9 @@ def parse_proxy(pod: str, data: AdminData, before: Mapping[str, int], after: Map
         http=any("http_connection_manager" in json.dumps(entry) for entry in public),
         counters=get_increases(before, after),
         totals=after,
-        uptime_s=_parse_duration(data.info.get("uptime_current_epoch")),
+        uptime_s=parse_duration(data.info.get("uptime_current_epoch")),
+        filter_chains=parse_listeners(listeners, configs.get("RoutesConfigDump") or {}),
     )
-
-
-def _parse_duration(text: Any) -> float:
-    """Parse a protobuf duration such as ``3661s``. Return 0 if it is invalid."""
-    found = re.fullmatch(r"(\d+(?:\.\d+)?)s", str(text))
-    return float(found[1]) if found else 0.0
 
 
 def _has_own_listener(config: Document) -> bool:

@@ -9,12 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from meshkit.errors import MeshkitError
-from meshkit.trace import measurement_keys
+from meshkit.trace import measurement_keys, responder
 from meshkit.trace.hops import ServicePath
 from meshkit.trace.proxy import Proxy
+from meshkit.trace.token_check import TokenCheck
 
 API_SERVER = "API server"
 CONSUL = "Consul servers"
@@ -23,6 +24,9 @@ FEDERATION_STATES = "Consul federation states"
 GATEWAYS = "mesh gateways in the Consul catalog"
 TAGGED_REQUEST = "tagged request"
 SOURCE_POD, DESTINATION_POD = "source pod", "destination pod"
+
+Entries = Mapping[str, Mapping[str, Mapping[str, Any]]]
+"""Config entries by kind and name. Kinds that could not be read are missing."""
 
 
 class DataSource(NamedTuple):
@@ -61,6 +65,7 @@ class Upstream:
     datacenter: str
     port: int
     mode: str = ""
+    config: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True)
@@ -78,6 +83,8 @@ class Instance:
     local: tuple[str, int] = ("", 0)
     upstreams: tuple[Upstream, ...] = ()
     transparent: bool = False
+    service: str = ""
+    config: Mapping[str, Any] = field(default_factory=dict, repr=False)
 
     @property
     def critical(self) -> tuple[HealthCheck, ...]:
@@ -156,6 +163,8 @@ class ConsulView:
     root_ends: datetime | None = None
     gateway_mode: str = ""
     service_gateway_mode: str = ""
+    gateway_instances: tuple[Instance, ...] = ()
+    entries: Entries = field(default_factory=dict, repr=False)
 
 
 @dataclass(frozen=True)
@@ -237,7 +246,11 @@ Ended = Literal["answered", "closed", "timeout", "not sent"]
 
 @dataclass(frozen=True)
 class TaggedRequest:
-    """The request that a trace sends from the source's pod to its sidecar, and the result."""
+    """The request that a trace sends from the source's pod to its sidecar, and the result.
+
+    ``is_forwarded`` is whether the response has the header that Envoy adds to responses from its upstream, or None
+    if the response's headers are incomplete.
+    """
 
     tag: str
     ended: Ended
@@ -245,6 +258,9 @@ class TaggedRequest:
     status: int = 0
     head: str = ""
     port: int = 0
+    path: str = "/"
+    body: str = ""
+    is_forwarded: bool | None = None
 
     @property
     def denied(self) -> bool:
@@ -268,6 +284,7 @@ class Evidence:
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
     took_s: float = 0.0
     by_name: bool = False
+    tokens: tuple[TokenCheck, ...] = ()
 
     def find_error(self, name: str, datacenter: str = "") -> MeshkitError | None:
         """Return the error that made a data source unavailable, or None if the data source was available."""
@@ -285,7 +302,8 @@ class Evidence:
         if request is None or request.ended != "answered" or request.denied or request.status >= SERVER_ERROR:
             return False
         lookup = self.measurements.get(measurement_keys.DNS) if self.by_name else None
-        return (lookup is None or lookup.ok) and not self.is_answered_by_other and not self.is_refused_by_envoy
+        is_from_envoy = self.is_refused_by_envoy or responder.find_responder(self) is not None
+        return (lookup is None or lookup.ok) and not self.is_answered_by_other and not is_from_envoy
 
     @property
     def is_refused_by_envoy(self) -> bool:

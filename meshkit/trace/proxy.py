@@ -6,6 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 
+from meshkit.trace.listeners import Listener
+
 REQUEST_S = 3.0
 """Typical seconds between reading the counters before and after the tagged request."""
 
@@ -73,6 +75,7 @@ class Proxy:
     flags: tuple[str, ...] = ()
     skew_s: float | None = None
     uptime_s: float = 0.0
+    filter_chains: tuple[Listener, ...] = ()
 
     def is_busy(self, *parts: str) -> bool:
         """Whether other requests are so frequent that they probably increased the counters with these name parts."""

@@ -23,16 +23,19 @@ def find_service_cluster(proxy: Proxy | None, service: ServiceRef) -> EnvoyClust
     """
     if proxy and (targets := find_failover_clusters(proxy, service)):
         return next((cluster for cluster in targets if has_opened_connection(proxy, cluster)), targets[0])
-    prefix = service_sni(service.service, service.datacenter)
     found = proxy.clusters.items() if proxy else ()
-    return next((cluster for name, cluster in found if name.startswith(prefix) or f".{prefix}" in name), None)
+    return next((cluster for name, cluster in found if _is_cluster_of(name, service)), None)
+
+
+def _is_cluster_of(name: str, service: ServiceRef) -> bool:
+    """Return whether a cluster leads to a service. If an upstream overrides settings, the name starts with a hash."""
+    return f".{service_sni(service.service, service.datacenter)}" in f".{name.replace('~', '.')}"
 
 
 def find_failover_clusters(proxy: Proxy, service: ServiceRef) -> list[EnvoyCluster]:
     """Return the clusters of a service's failover targets in order, named ``failover-target~NUMBER~SERVICE...``."""
-    prefix = service_sni(service.service, service.datacenter)
     parts = ((name.split("~", 2), cluster) for name, cluster in proxy.clusters.items() if name.startswith(FAILOVER))
-    found = {int(number): cluster for (_, number, rest), cluster in parts if f".{prefix}" in f".{rest}"}
+    found = {int(number): cluster for (_, number, rest), cluster in parts if _is_cluster_of(rest, service)}
     return [found[number] for number in sorted(found)]
 
 
@@ -63,6 +66,14 @@ def find_clusters_on_path(proxy: Proxy, evidence: Evidence) -> list[EnvoyCluster
         proxy.clusters.get(LOCAL_APP) if proxy is evidence.destination.sidecar else None,
     )
     return [cluster for cluster in found if cluster]
+
+
+def find_target_clusters(proxy: Proxy, evidence: Evidence) -> list[EnvoyCluster]:
+    """Return an Envoy's clusters on the path, and those for all subsets and other targets of the discovery chain."""
+    chain = evidence.source.consul.chain if evidence.source.consul else None
+    targets = [ServiceRef(target.datacenter, target.service) for target in chain.targets] if chain else []
+    more = (cluster for name, cluster in proxy.clusters.items() if any(_is_cluster_of(name, at) for at in targets))
+    return list(dict.fromkeys((*find_clusters_on_path(proxy, evidence), *more)))
 
 
 def _growth(proxy: Proxy | None, cluster: EnvoyCluster | None, counter: str) -> int:

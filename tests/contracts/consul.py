@@ -63,6 +63,24 @@ class ConsulContract:
             consul.delete_token(accessor)
         assert consul.token(secret) is None
 
+    def test_authorize_applies_policies_and_identities(self, consul: Consul) -> None:
+        policy, secret, accessor = _unique(), str(uuid.uuid4()), str(uuid.uuid4())
+        consul.write_policy(policy, 'node "hidden" { policy = "deny" }', "")
+        identities = [{"ServiceName": "web"}, {"ServiceName": "far", "Datacenters": ["elsewhere"]}]
+        consul.write_token(secret, accessor, {"Policies": [{"Name": policy}], "ServiceIdentities": identities})
+        expected = {
+            ("service", "web", "write"): True,
+            ("service", "far", "write"): False,
+            ("service", "far", "read"): True,
+            ("intention", "web", "read"): True,
+            ("node", "other", "read"): True,
+            ("node", "hidden", "read"): False,
+            ("acl", "", "write"): False,
+        }
+        assert consul.authorize(secret, list(expected)) == list(expected.values())
+        assert consul.authorize("anonymous", [("service", "web", "write")]) == [False]
+        consul.delete_token(accessor)
+
     def test_deleting_missing_auth_method_succeeds(self, consul: Consul) -> None:
         consul.delete_auth_method(_unique())
 

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 
-from fakes import snapshots
+from fakes import acl_rules, snapshots
 from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
 from fakes.wan import FakeWan, Store
@@ -153,6 +153,14 @@ class FakeConsul:
         self._require_servers()
         found = self._wan.store(self._datacenter).tokens.get(secret)
         return copied(found) | {"SecretID": secret} if found else None
+
+    def authorize(self, secret: str, rights: Sequence[tuple[str, str, str]]) -> Sequence[bool]:
+        self._require_servers()
+        store = self._wan.store(self._datacenter)
+        if secret not in store.tokens and secret != "anonymous":
+            raise UnreachableError("consul: ACL not found", scope=self._datacenter)
+        rules = acl_rules.list_rules(store.tokens.get(secret, {}), store.policies, self._datacenter)
+        return [acl_rules.is_allowed(rules, *right) for right in rights]
 
     def write_token(self, secret: str, accessor: str, body: Manifest) -> None:
         store = self._writable()

@@ -9,6 +9,7 @@ from typing import Any
 from meshkit.trace import envoy
 
 Endpoint = tuple[str, int]
+TOKEN = "canary-token-of-envoy"
 
 
 def pages(
@@ -24,10 +25,17 @@ def pages(
     return {
         envoy.STATS: stats(gauge | dict(counters or {})),
         envoy.SERVER_INFO: json.dumps({"state": "LIVE", "node": {"id": name}}),
+        envoy.BOOTSTRAP: bootstrap(TOKEN),
         envoy.CERTS: json.dumps({"certificates": [_certificate(spiffe)] if spiffe else []}),
         envoy.CLUSTERS: json.dumps({"cluster_statuses": [_status(*pair) for pair in (clusters or {}).items()]}),
         envoy.CONFIG: json.dumps(config([_listener(*pair) for pair in (listeners or {}).items()], clusters or {})),
     }
+
+
+def bootstrap(token: str) -> str:
+    """Return the part of the bootstrap configuration that contains the ACL token."""
+    services = [{"initial_metadata": [{"key": "x-consul-token", "value": token}]}]
+    return json.dumps({"configs": [{"bootstrap": {"dynamic_resources": {"ads_config": {"grpc_services": services}}}}]})
 
 
 def stats(values: Mapping[str, int]) -> str:

@@ -10,6 +10,7 @@ from fakes import changes
 from fakes import evidence as seen
 from fakes.cases import APP, DEAD, NO_ENDPOINT, NO_REPLY, ON_POD, SUBSET, UNCONFIGURED, Case
 from fakes.cases_between import CASES as BETWEEN
+from fakes.cases_envoy import CASES as OF_ENVOY
 from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from meshkit.trace.causes import ALL_CAUSES
@@ -259,14 +260,14 @@ CASES = (
 )
 
 
-@pytest.mark.parametrize("case", [*CASES, *BETWEEN], ids=str)
+@pytest.mark.parametrize("case", [*CASES, *BETWEEN, *OF_ENVOY], ids=str)
 def test_diagnose_finds_cause(case: Case) -> None:
     case.holds()
 
 
 def test_every_cause_has_a_case() -> None:
     notes = {cause.code for cause in ALL_CAUSES if cause.severity == "note"}
-    assert {case.code for case in (*CASES, *BETWEEN)} | notes == {cause.code for cause in ALL_CAUSES}
+    assert {case.code for case in (*CASES, *BETWEEN, *OF_ENVOY)} | notes == {cause.code for cause in ALL_CAUSES}
 
 
 def test_diagnose_finds_nothing_on_healthy_path() -> None:

@@ -69,6 +69,16 @@ def replication_stopped(world: World) -> Iterator[None]:
     world.lab.meshkit("federate", *world.lab.names)
 
 
+@breakage("config_differs", "lookup", words=("service-defaults backend exists in",))
+def protocol_not_replicated(world: World) -> Iterator[None]:
+    """Change the protocol while replication is stopped, so that only the primary's sidecar uses the new protocol."""
+    with replication_stopped(world):
+        world.config("service-defaults", world.destination.name, Protocol="grpc")
+        world.fails()
+        yield
+        world.no_config("service-defaults", world.destination.name)
+
+
 def _forget(world: World, name: str) -> None:
     """Delete a token in the primary."""
     held = world.context.state.secrets()

@@ -16,7 +16,7 @@ class Breakage:
     """A way to break a path, and the expected result of the trace.
 
     ``verdict`` is "broken", "degraded" if requests still succeed, or "any" if both can happen. With ``by_name``, the
-    source finds the destination through DNS.
+    source finds the destination through DNS. The cause's evidence must contain ``words``.
     """
 
     name: str
@@ -25,13 +25,14 @@ class Breakage:
     break_it: Break
     verdict: str = "broken"
     by_name: bool = False
+    words: tuple[str, ...] = ()
 
 
 BREAKAGES: list[Breakage] = []
 
 
 def breakage(
-    code: str, hop: str, verdict: str = "broken", *, by_name: bool = False
+    code: str, hop: str, verdict: str = "broken", *, by_name: bool = False, words: tuple[str, ...] = ()
 ) -> Callable[[Callable[[World], Iterator[None]]], Break]:
     """Return a decorator for a generator that breaks the path, yields, and repairs the path.
 
@@ -48,7 +49,7 @@ def breakage(
             finally:
                 next(steps, None)
 
-        BREAKAGES.append(Breakage(work.__name__, code, hop, broken, verdict, by_name))
+        BREAKAGES.append(Breakage(work.__name__, code, hop, broken, verdict, by_name, words))
         return broken
 
     return enter

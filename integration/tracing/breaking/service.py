@@ -56,7 +56,7 @@ def service_crashes(world: World) -> Iterator[None]:
     yield
 
 
-@breakage("service_slow", "service")
+@breakage("service_slow", "service", words=("1 s", "RequestTimeout in service-router backend"))
 def slower_than_the_route_allows(world: World) -> Iterator[None]:
     """Make the service slower than the timeout of its route, so that Envoy ends the request."""
     there = world.destination.name

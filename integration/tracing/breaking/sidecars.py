@@ -78,7 +78,7 @@ def upstream_on_a_port_that_is_taken(world: World) -> Iterator[None]:
     kill(envoy_of(world.source.address), signal.SIGKILL)
 
 
-@breakage("connect_timeout_short", "source sidecar")
+@breakage("connect_timeout_short", "source sidecar", words=("20 ms", "ConnectTimeout in service-resolver backend"))
 def connect_timeout_shorter_than_the_way(world: World) -> Iterator[None]:
     world.config("service-resolver", world.destination.name, ConnectTimeout="20ms")
     world.fails()

@@ -17,7 +17,7 @@ from meshkit.errors import MeshkitError, RejectedError, UnreachableError
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
 from meshkit.model import Datacenter
-from meshkit.trace import catalog
+from meshkit.trace import catalog, settings
 from meshkit.trace.evidence import (
     FEDERATION_STATES,
     GATEWAYS,
@@ -26,6 +26,7 @@ from meshkit.trace.evidence import (
     ChainTarget,
     ConsulView,
     DataSource,
+    Entries,
     Instance,
     PathEnd,
     Rule,
@@ -38,6 +39,12 @@ INTENTIONS, DEFAULT_INTENTION = "Consul intentions", "Consul default intention"
 SERVICE_DEFAULTS, PROXY_DEFAULTS = "Consul service-defaults", "Consul proxy-defaults"
 WAN_MEMBERS, REPLICATION, ROOTS = "Consul WAN members", "Consul ACL replication", "Consul CA roots"
 PEERS = "catalog of the destination's datacenter"
+OTHER_ENTRIES = "Consul resolvers, routers, splitters and mesh entry"
+ENTRIES = {
+    config_entries.INTENTIONS: INTENTIONS,
+    settings.SERVICE_DEFAULTS: SERVICE_DEFAULTS,
+    settings.PROXY_DEFAULTS: PROXY_DEFAULTS,
+}
 
 NO_SERVICE = "meshkit-trace-no-service"
 """A service name that no specific intention matches. Requests for it return the default intention."""
@@ -97,16 +104,20 @@ def _create_requests(
         SIDECARS: partial(consul.health, service.service, dc.name, proxies=True),
         CHAIN: partial(_read_chain, consul, there.service, there.datacenter),
         LOCAL_CHAIN: partial(_read_chain, consul, there.service, dc.name),
-        INTENTIONS: partial(consul.config_entries, config_entries.INTENTIONS),
+        **{name: partial(consul.config_entries, kind) for kind, name in ENTRIES.items()},
         DEFAULT_INTENTION: partial(consul.allowed, route.source.service, NO_SERVICE),
-        SERVICE_DEFAULTS: partial(consul.config_entries, "service-defaults"),
-        PROXY_DEFAULTS: partial(consul.config_entries, "proxy-defaults"),
+        OTHER_ENTRIES: partial(_read_other_entries, consul),
         FEDERATION_STATES: consul.gateways,
         GATEWAYS: partial(consul.health, "mesh-gateway", dc.name),
         WAN_MEMBERS: consul.wan_members,
         REPLICATION: consul.acl_replication,
         ROOTS: consul.ca_roots,
     }
+
+
+def _read_other_entries(consul: Consul) -> dict[str, Any]:
+    """Read the remaining kinds one after the other, because each concurrent request needs its own port forward."""
+    return {kind: consul.config_entries(kind) for kind in settings.KINDS if kind not in ENTRIES}
 
 
 def _create_view(results: Mapping[str, Any], dc: Datacenter, route: ServicePath) -> ConsulView:
@@ -128,7 +139,16 @@ def _create_view(results: Mapping[str, Any], dc: Datacenter, route: ServicePath)
         root_ends=catalog.get_root_end(roots),
         gateway_mode=config_entries.gateway_mode(results.get(PROXY_DEFAULTS) or ()),
         service_gateway_mode=config_entries.gateway_mode(results.get(SERVICE_DEFAULTS) or (), route.source.service),
+        gateway_instances=catalog.parse_instances(results.get(GATEWAYS) or ()),
+        entries=_select_entries(results, route),
     )
+
+
+def _select_entries(results: Mapping[str, Any], route: ServicePath) -> Entries:
+    chain: Chain = results.get(CHAIN) or Chain()
+    destinations = {route.destination.service, *(target.service for target in chain.targets)}
+    kinds = {kind: results[name] for kind, name in ENTRIES.items() if name in results} | results.get(OTHER_ENTRIES, {})
+    return settings.select_entries(kinds, route.source.service, destinations)
 
 
 def _parse_instances(entries: Any) -> tuple[Instance, ...] | None:

@@ -18,7 +18,7 @@ from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
 from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import observe
-from meshkit.federation.tracing import registered
+from meshkit.federation.tracing import registered, tokens
 from meshkit.federation.tracing.gather import HANDSHAKES_END_S, Trace
 from meshkit.model import Datacenter, FederationState
 from meshkit.trace import issues
@@ -30,7 +30,7 @@ from meshkit.trace.issues import Checked, DoctorReport
 CONCURRENT_TRACES = 4
 """The maximum number of traces at the same time. Each trace uses a dozen threads and runs probes in both clusters."""
 
-TRACE_S, CHECKS_S = HANDSHAKES_END_S + 3.0, 30.0
+TRACE_S, CHECKS_S = HANDSHAKES_END_S + tokens.TIMEOUT_S + 3.0, 30.0
 CHECKS = DataSource("meshkit check")
 NO_VERDICT = "no request succeeded, and the cause is unknown"
 

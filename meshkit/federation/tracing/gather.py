@@ -1,8 +1,9 @@
-"""Gather the evidence of one path in three steps, each of them in all clusters at the same time.
+"""Gather the evidence of one path in four steps, each of them in all clusters at the same time.
 
 1. Read Kubernetes and Consul.
 2. Find the pods, read Envoy counters, send the tagged request and read the counters again. Probe the network meanwhile.
-3. Make TLS handshakes. They come last, because they also increase the counters.
+3. Make TLS handshakes. They come after the request, because they also increase the counters.
+4. Check the rights of the ACL tokens on the path.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from meshkit.errors import MeshkitError
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
 from meshkit.federation.dns import configuration
-from meshkit.federation.tracing import clusters, control_plane, measure, proxies
+from meshkit.federation.tracing import clusters, control_plane, measure, proxies, tokens
 from meshkit.federation.tracing.control_plane import Unavailable
 from meshkit.model import Datacenter
 from meshkit.trace import components, measurement_keys, request_progress
@@ -113,7 +114,7 @@ class Trace:
         source = self._add_request_data(replace(source, consul=view), sent, SOURCE)
         destination = self._add_request_data(destination, sent, DESTINATION)
         source, destination = self._make_handshakes(source, destination)
-        return Evidence(
+        evidence = Evidence(
             self.route,
             taken_at,
             source,
@@ -121,9 +122,11 @@ class Trace:
             sent.request,
             self.probes.measurements,
             {**self.unavailable, **self.probes.unavailable},
-            self.context.clock.monotonic() - self.began,
-            self.by_name,
+            by_name=self.by_name,
         )
+        checks, unchecked = tokens.check_tokens(self.context, evidence)
+        took_s = self.context.clock.monotonic() - self.began
+        return replace(evidence, tokens=checks, unavailable={**evidence.unavailable, **unchecked}, took_s=took_s)
 
     def _probe_network(self, source: PathEnd, destination: PathEnd) -> None:
         measure.probe_network(self.context, self.route, source, destination, self.probes, by_name=self.by_name)

@@ -22,6 +22,7 @@ TIMEOUT_S = 4.0
 """The timeout in seconds for reading an Envoy's admin interface through a slow API server."""
 
 READY_REQUEST = b"GET /ready HTTP/1.1\r\nHost: admin\r\nConnection: close\r\n\r\n"
+FORWARDED = b"\r\nx-envoy-upstream-service-time:"
 LOG_LINES = 50
 Counters = Mapping[str, int]
 T = TypeVar("T")
@@ -134,8 +135,17 @@ def send_request(kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str) 
     )
     payload = ("\r\n".join(lines) + "\r\n\r\n").encode()
     reply = kube.loopback_send(pod.name, pod.namespace, upstream.port, payload, REQUEST_TIMEOUT_S)
+    headers, end, body = reply.data.partition(b"\r\n\r\n")
     return TaggedRequest(
-        tag, _get_end(reply), reply.took_s, parse_status(reply.data), _get_head(reply.data), upstream.port
+        tag,
+        _get_end(reply),
+        reply.took_s,
+        parse_status(reply.data),
+        _get_head(reply.data),
+        upstream.port,
+        path,
+        _get_head(body),
+        is_forwarded=FORWARDED in headers.lower() if end else None,
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshkit.trace.cause import Cause
 from meshkit.trace.causes import (
     clocks,
+    config_entries,
     control_plane,
     failover,
     gateways,
@@ -12,16 +13,22 @@ from meshkit.trace.causes import (
     lookup,
     network,
     packets,
+    replies,
     service,
     sidecars,
+    timeouts,
+    tokens,
     trust,
     xds,
 )
 
 ALL_CAUSES: tuple[Cause, ...] = (
+    *tokens.CAUSES,
     *lookup.CAUSES,
     *failover.CAUSES,
+    *config_entries.CAUSES,
     *sidecars.CAUSES,
+    *timeouts.CAUSES,
     *xds.CAUSES,
     *gateways.CAUSES,
     *packets.CAUSES,
@@ -29,6 +36,8 @@ ALL_CAUSES: tuple[Cause, ...] = (
     *trust.CAUSES,
     *clocks.CAUSES,
     *intentions.CAUSES,
+    *replies.CAUSES,
     *service.CAUSES,
     *control_plane.CAUSES,
+    *replies.SYMPTOMS,
 )

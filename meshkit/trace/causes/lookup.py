@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.trace import components, measurement_keys, request_progress
 from meshkit.trace.cause import Cause, Detection, Severity
+from meshkit.trace.causes import tokens
 from meshkit.trace.evidence import Chain, ChainTarget, Evidence
 
 MAX_UPSTREAMS = 6
@@ -121,7 +122,7 @@ def _detect_dns_not_forwarded(evidence: Evidence) -> Iterator[Detection]:
     found, here = evidence.measurements.get(measurement_keys.DNS), evidence.source
     if found is None or found.reason not in NOT_RESOLVED or _is_dns_silent(evidence):
         return
-    if not (evidence.by_name or here.dns_forwards):
+    if not (evidence.by_name or here.dns_forwards) or tokens.is_dns_denied(evidence):
         return
     severity: Severity | None = "error" if evidence.by_name else None
     text = f"DNS lookups of .consul names in {here.datacenter} fail: {found.reason}"
@@ -172,7 +173,7 @@ CAUSES = (
         "neither the service nor its failover targets have a healthy instance",
         "requests fail although failover is configured",
         "no target of the discovery chain has a passing instance",
-        "start an instance of the service, or check the failover targets: {kubectl} exec consul-server-0 -- consul "
+        "start an instance of the service, or check the failover targets: {consul} "
         "config read -kind service-resolver -name {destination}",
         _detect_dead_failover,
     ),
@@ -201,7 +202,7 @@ CAUSES = (
         "a resolver sends requests to a subset without healthy instances",
         "the source's sidecar has no endpoint, even if other instances of the service are healthy",
         "a target of the discovery chain has a filter that matches no healthy instance, or names an undefined subset",
-        "correct the subset or its filter. Show the resolver with: {kubectl} exec consul-server-0 -- consul config "
+        "correct the subset or its filter. Show the resolver with: {consul} config "
         "read -kind service-resolver -name {destination}",
         _detect_missing_subset,
     ),
@@ -212,7 +213,7 @@ CAUSES = (
         "the source's sidecar keeps its last configuration, or has none",
         "/v1/discovery-chain returns an error",
         "correct the resolver, router or splitter named in the error. List the resolvers with: "
-        "{kubectl} exec consul-server-0 -- consul config list -kind service-resolver",
+        "{consul} config list -kind service-resolver",
         _detect_invalid_chain,
     ),
     Cause(
@@ -222,7 +223,7 @@ CAUSES = (
         "some or all requests fail, even if the original service is healthy",
         "a target of the discovery chain is another service or datacenter and has no passing instances",
         "correct the target in the resolver, router or splitter of {destination}. Show the resolver with: "
-        "{kubectl} exec consul-server-0 -- consul config read -kind service-resolver -name {destination}",
+        "{consul} config read -kind service-resolver -name {destination}",
         _detect_dead_redirect,
     ),
     Cause(

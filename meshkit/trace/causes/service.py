@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.trace import components, measurement_keys, request_progress
+from meshkit.trace import components, measurement_keys, request_progress, responder, timeouts
 from meshkit.trace.cause import Cause, Detection
 from meshkit.trace.envoy import ADMIN_PORT
 from meshkit.trace.evidence import SERVER_ERROR, Evidence
@@ -130,7 +130,11 @@ def _get_protocol(evidence: Evidence) -> str:
 
 def _detect_closed(evidence: Evidence) -> Iterator[Detection]:
     request, proxy = evidence.request, evidence.destination.sidecar
-    if request is None or request.ended != "closed" or not _has_reached_service(evidence):
+    expired = (*timeouts.list_request_timeouts(evidence), *timeouts.list_connect_timeouts(evidence))
+    if request is None or not _has_reached_service(evidence) or expired:
+        return
+    is_reset = proxy and proxy.growth("cluster.local_app.", "upstream_cx_destroy_remote_with_active_rq")
+    if request.ended != "closed" and not (is_reset and responder.find_responder(evidence)):
         return
     if not (proxy and proxy.growth(*RECEIVED)) and not request_progress.has_denied(proxy):
         hint = "; meshkit sent an HTTP request, which the service may not support"
@@ -138,27 +142,43 @@ def _detect_closed(evidence: Evidence) -> Iterator[Detection]:
         yield Detection(text + (hint if _get_protocol(evidence) == "tcp" else ""))
 
 
+def is_too_slow_for(evidence: Evidence, timeout: timeouts.Timeout) -> bool:
+    """Return whether a timeout expired because the service is slow, and not because the timeout is short."""
+    proxy = evidence.destination.sidecar
+    has_answered = proxy is not None and proxy.growth(*RECEIVED) > 0
+    return timeout.seconds >= SLOW_S and _has_reached_service(evidence) and not has_answered
+
+
 def _detect_slow(evidence: Evidence) -> Iterator[Detection]:
     request, proxy = evidence.request, evidence.destination.sidecar
     if request is None or not _has_reached_service(evidence):
         return
     has_answered = proxy is not None and proxy.growth(*RECEIVED) > 0
+    expired = next((each for each in timeouts.list_request_timeouts(evidence) if is_too_slow_for(evidence, each)), None)
     has_timed_out = request.ended == "timeout" or ROUTE_TIMEOUT in request.head
-    if has_timed_out and not has_answered:  # otherwise the response was lost on the network
+    is_short = expired is None and any(timeouts.list_request_timeouts(evidence))
+    if (
+        (expired or has_timed_out) and not has_answered and not is_short
+    ):  # otherwise the response was lost on the network
         who = "" if request.ended == "timeout" else "; then Envoy stopped waiting"
+        who = f"; then {expired.proxy.id} ended the request after its {expired}" if expired else who
         yield Detection(f"the service received the request, but did not respond within {request.took_s:.1f} s{who}")
     handshake = evidence.measurements.get(measurement_keys.END_TO_END)
     network_s = 3 * handshake.total_s if handshake and handshake.total_s else 0.0
-    if request.ended == "answered" and request.took_s - network_s > SLOW_S:
+    if request.ended == "answered" and not responder.find_responder(evidence) and request.took_s - network_s > SLOW_S:
         yield Detection(f"the response took {request.took_s:.1f} s, of which the network took about {network_s:.1f} s")
 
 
 def _detect_error(evidence: Evidence) -> Iterator[Detection]:
-    request = evidence.request
-    if request is None or request.status < SERVER_ERROR or any(error in request.head for error in ENVOY_ERRORS):
+    request, proxy = evidence.request, evidence.destination.sidecar
+    if request is None or request.status < SERVER_ERROR or responder.find_responder(evidence):
         return
-    if _has_reached_service(evidence):
-        yield Detection(f"the service returned HTTP status {request.status}")
+    text = f"the service returned HTTP status {request.status}"
+    if not any(error in request.head for error in ENVOY_ERRORS):
+        if _has_reached_service(evidence):
+            yield Detection(text)
+    elif proxy and proxy.growth(*RECEIVED) and not proxy.is_busy("cluster.local_app.", "upstream_cx_total"):
+        yield Detection(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
 
 
 def _detect_wrong_protocol(evidence: Evidence) -> Iterator[Detection]:

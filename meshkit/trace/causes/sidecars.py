@@ -24,7 +24,12 @@ PROBES: dict[Hop, tuple[str, str]] = {
 }
 """For each hop, the measurement keys of a connection to its Envoy and of a TLS handshake with the Envoy."""
 
-OVERFLOWS = ("upstream_cx_overflow", "upstream_rq_pending_overflow", "downstream_cx_overflow", "limited_connections")
+REQUEST_OVERFLOWS = ("upstream_rq_pending_overflow", "upstream_rq_active_overflow")
+OVERFLOWS = ("upstream_cx_overflow", "downstream_cx_overflow", "limited_connections", *REQUEST_OVERFLOWS)
+RAISE_REQUEST_LIMITS = (
+    "raise Limits.MaxConcurrentRequests and Limits.MaxPendingRequests of the upstream in service-defaults of {source} "
+    "or in the upstream's registration"
+)
 
 
 def _detect_missing(evidence: Evidence) -> Iterator[Detection]:
@@ -99,10 +104,12 @@ def _detect_overflow(evidence: Evidence) -> Iterator[Detection]:
         relevant = [name for name in increased if _is_counter_on_path(name, proxy, evidence)]
         for name in sorted(relevant, key=proxy.is_busy)[:1]:
             limit = next((c.max_connections for c in proxy.clusters.values() if f".{c.name}." in name), 0)
-            shown = f" of {limit}" if limit else ""
-            text = f"{proxy.id} has reached its connection limit{shown}: counter {name} increased"
-            severity: Severity | None = "suspected" if proxy.is_busy(name) else None  # may be caused by other requests
+            reached = f"connection limit of {limit}" if limit else "connection limit"
             fix = ""
+            if name.endswith(REQUEST_OVERFLOWS):
+                reached, fix = "limit of concurrent or pending requests", RAISE_REQUEST_LIMITS
+            text = f"{proxy.id} has reached its {reached}: counter {name} increased"
+            severity: Severity | None = "suspected" if proxy.is_busy(name) else None  # may be caused by other requests
             if "inbound" in name or f".{request_progress.LOCAL_APP}." in name:
                 fix = "raise MaxInboundConnections in service-defaults of {destination}"
             elif "gateway" in hop:
@@ -123,18 +130,6 @@ def _is_counter_on_path(name: str, proxy: Proxy, evidence: Evidence) -> bool:
     return True
 
 
-def _detect_short_timeout(evidence: Evidence) -> Iterator[Detection]:
-    proxy, measured = evidence.source.sidecar, evidence.measurements.get(measurement_keys.END_TO_END)
-    cluster = request_progress.find_service_cluster(proxy, evidence.route.destination)
-    if not (proxy and cluster and measured and measured.ok and measured.total_s):
-        return
-    has_timed_out = proxy.growth(f"cluster.{cluster.name}.", "upstream_cx_connect_timeout") > 0
-    if has_timed_out and cluster.connect_timeout_s < measured.total_s:
-        limit, took = 1000 * cluster.connect_timeout_s, 1000 * measured.total_s
-        text = f"{proxy.id} aborts connections after {limit:.0f} ms, but connecting takes {took:.0f} ms"
-        yield Detection(text, evidence.source.datacenter)
-
-
 def _detect_no_gateway_mode(evidence: Evidence) -> Iterator[Detection]:
     upstream, view = components.find_upstream(evidence.source, evidence.route), evidence.source.consul
     if upstream is None or view is None or not evidence.route.crosses:
@@ -147,8 +142,8 @@ def _detect_no_gateway_mode(evidence: Evidence) -> Iterator[Detection]:
     elif view.service_gateway_mode:
         place = f"service-defaults of {evidence.route.source.service}"
         fix = (
-            "set MeshGateway.Mode to local in service-defaults of {source}. Show the current entry with: {kubectl} "
-            "exec consul-server-0 -- consul config read -kind service-defaults -name {source}"
+            "set MeshGateway.Mode to local in service-defaults of {source}. Show the current entry with: {consul} "
+            "config read -kind service-defaults -name {source}"
         )
     else:
         place, fix = "proxy-defaults", ""
@@ -255,22 +250,11 @@ CAUSES = (
     Cause(
         "connection_limit",
         "source sidecar",
-        "an Envoy has reached its connection limit",
+        "an Envoy has reached its limit of connections or requests",
         "new requests fail immediately (response flag UO), but existing connections work",
         "a counter of rejected connections, such as upstream_cx_overflow, increased during the tagged request",
         "raise Limits.MaxConnections of the upstream in service-defaults of {source} or in the upstream's registration",
         _detect_overflow,
-    ),
-    Cause(
-        "connect_timeout_short",
-        "source sidecar",
-        "the connect timeout of the source's Envoy is too short",
-        "the Envoy aborts every connection (response flag UF)",
-        "the cluster's connect_timeout is shorter than an end-to-end handshake, and upstream_cx_connect_timeout "
-        "increased",
-        "raise ConnectTimeout in the destination's service-resolver. Show the resolver with: {kubectl} exec "
-        "consul-server-0 -- consul config read -kind service-resolver -name {destination}",
-        _detect_short_timeout,
     ),
     Cause(
         "gateway_mode_none",

@@ -50,6 +50,11 @@ class Shop:
         """Return the evidence of a trace."""
         return Trace(self.mesh.context(), ROUTE)()
 
+    def write_token(self, secret: str, **body: Any) -> None:
+        """Create a token in both datacenters."""
+        for name in ("aks", "eks"):
+            self.mesh.wan.store(name).tokens[secret] = {"AccessorID": f"accessor-{len(secret)}"} | body
+
     def gateway(self, name: str) -> str:
         """Return the name of a cluster's mesh gateway pod."""
         return str(self.cluster(name).list("Pod", "consul", selector=GATEWAY_SELECTOR)[0]["metadata"]["name"])
@@ -67,6 +72,8 @@ def shop() -> Shop:
     _place(made, "eks", "frontend", "10.25.1.5", [upstream])
     _place(made, "aks", "backend", "10.25.0.5", [])
     _envoys(made)
+    identities = [{"ServiceName": name} for name in ("frontend", "backend", "mesh-gateway")]
+    made.write_token(envoy.TOKEN, ServiceIdentities=identities)
     for name in ("aks", "eks"):
         made.cluster(name).agents.answers = lambda name=name: _answers(made, name)
     made.cluster("eks").loopback.replies["frontend"] = ANSWER
@@ -93,8 +100,8 @@ def _place(shop: Shop, datacenter: str, name: str, address: str, upstreams: list
     health = shop.mesh.wan.store(datacenter).health
     health[name, False] = [{"Node": node, "Service": service, "Checks": []}]
     health[name, True] = [{"Node": node, "Service": sidecar, "Checks": []}]
-    gateway = {"Service": {"TaggedAddresses": {"lan": {"Address": "10.43.0.10", "Port": 443}}}}
-    health["mesh-gateway", False] = [{"Node": {}, **gateway}]
+    gateway = {"Service": {"ID": "mesh-gateway", "TaggedAddresses": {"lan": {"Address": "10.43.0.10", "Port": 443}}}}
+    health["mesh-gateway", False] = [{"Node": {"Node": "gateway-node"}, **gateway}]
 
 
 def _envoys(shop: Shop) -> None:
