@@ -15,7 +15,6 @@ from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.cluster_features import read_features
 from meshkit.federation.desired import defaults
-from meshkit.federation.preflight import cluster_facts, cluster_requirements
 from meshkit.federation.steps import gateways, preflight, trust
 from meshkit.model import Datacenter
 from platforms import features, nodes
@@ -134,11 +133,10 @@ def test_auto_mode_gets_command_for_its_storage_class(world: FakeFederation, eks
     for found in eks.every("StorageClass"):
         eks.remove(Ref("StorageClass", found["metadata"]["name"]))
     resolve(world)
-    with pytest.raises(MeshkitError, match="no default StorageClass"):
+    with pytest.raises(MeshkitError, match="no default StorageClass") as raised:
         preflight.plan(world.context())
-    hint = cluster_requirements.find_storage_hint(cluster_facts.observe(eks, resolve(world), world.clock))
 
-    manifest, *command = shlex.split(hint.partition(": echo ")[2])
+    manifest, *command = shlex.split(raised.value.hint.partition(": echo ")[2])
     assert command == ["|", "kubectl", "--context", "eks", "create", "-f", "-"]
     assert eks.create(json.loads(manifest))["provisioner"] == "ebs.csi.eks.amazonaws.com"
     assert preflight.plan(world.context()) == ()
