@@ -100,7 +100,7 @@ class Kube(Protocol):
         """
 
     def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
-        """Return only the metadata of the objects that match a label selector."""
+        """Return only the metadata of the objects that match a label selector, without managedFields."""
 
     def validate(self, manifest: Manifest) -> None:
         """Create an object with a server-side dry run, which stores nothing. Raise the errors of ``create``."""

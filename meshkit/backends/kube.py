@@ -97,7 +97,8 @@ class KubeClient:
         return kube_lists.read_list(read_page, kind, only)
 
     def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
-        return [item["metadata"] for item in self.list(kind, namespace, selector=selector, only=("metadata",))]
+        found = self.list(kind, namespace, selector=selector, only=kube_lists.METADATA_FIELDS)
+        return [item["metadata"] for item in found]
 
     def validate(self, manifest: Manifest) -> None:
         path = build_path(manifest["kind"], manifest["metadata"].get("namespace", ""))

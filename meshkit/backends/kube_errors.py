@@ -14,6 +14,7 @@ from websocket import WebSocketBadStatusException
 
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.kubernetes import kubectl
+from meshkit.platforms.catalog import find_refusal_hint
 
 CONNECT_S, READ_S = 5.0, 15.0
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND, CONFLICT, SERVER_ERROR = 401, 403, 404, 409, 500
@@ -21,6 +22,7 @@ GONE, TOO_MANY, UNAVAILABLE = 410, 429, 503
 TEMPORARY = frozenset({GONE, 502, UNAVAILABLE, 504})
 CHECK_SERVER = "check the server address in the kubeconfig: kubectl config view"
 MAX_TEXT_LENGTH = 200
+NAMESPACE = re.compile(r"/namespaces/([^/?]+)")
 TIMEOUT = re.compile(r"timeout=([\d.]+)")
 """A pattern for the timeout in urllib3's messages.
 
@@ -59,7 +61,9 @@ def create_status_error(
         hint = "wait until the namespace is deleted, then run the command again"
         return MeshkitError("the namespace is being deleted", hint=hint, detail=text, scope=context)
     if status == FORBIDDEN:
-        return ForbiddenError(text, hint="ask a cluster administrator to allow this request", scope=context)
+        namespace = NAMESPACE.search(request)
+        hint = find_refusal_hint(text, namespace[1] if namespace else "")
+        return ForbiddenError(text, hint=hint or "ask a cluster administrator to allow this request", scope=context)
     return _create_server_error(context, status, text)
 
 

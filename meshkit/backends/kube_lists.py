@@ -15,6 +15,13 @@ PAGE, SMALL_PAGE = 250, 50
 LARGE_KINDS = frozenset({"ConfigMap", "CustomResourceDefinition", "Secret"})
 """Kinds whose objects often have hundreds of kilobytes, and which therefore get small pages."""
 
+_METADATA_KEYS = (
+    *("name", "namespace", "uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp"),
+    *("labels", "annotations", "ownerReferences", "finalizers"),
+)
+METADATA_FIELDS = tuple(f"metadata.{key}" for key in _METADATA_KEYS)
+"""The fields that ``list_metadata`` returns. It omits managedFields, which is often half of an object."""
+
 RESTARTS = 2
 JSON = "application/json"
 METADATA = f"{JSON};as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,{JSON}"

@@ -7,6 +7,7 @@ process, so that benchmarks can measure meshkit's memory and CPU time.
 from __future__ import annotations
 
 import base64
+import gzip
 import hashlib
 import json
 import socket
@@ -26,6 +27,7 @@ from urllib.parse import parse_qs, urlsplit
 import yaml
 from websocket import ABNF
 
+from bench import api_objects, large_cluster
 from meshkit.backends.base import Manifest
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.kube_paths import build_path
@@ -45,6 +47,10 @@ from meshkit.probes.summary import Summary
 
 LATENCY_S = 0.05
 DAY_S, ROLL_UP_S = 86_400, 900
+GZIP_FROM_BYTES = 128 * 1024  # as in real API servers
+NEW_CLUSTERS = ("new-0", "new-1")
+"""Large clusters that belong to no federation."""
+
 WEBSOCKET = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
 
 
@@ -58,8 +64,11 @@ class _Empty:
         return datetime.now(UTC)
 
 
-def create(folder: Path, count: int) -> list[str]:
-    """Write a federation of ``count`` datacenters, and return their names. MESHKIT_STATE_DIR must be set."""
+def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
+    """Write a federation of ``count`` datacenters, and return the clusters' names. MESHKIT_STATE_DIR must be set.
+
+    ``large`` adds NEW_CLUSTERS, and fills all clusters with the objects of ``large_cluster``.
+    """
     names = [f"cluster-{number:03}" for number in range(count)]
     federation = from_arguments(names, chart="light", servers=1, gateways=1)
     state, clock = State(federation.name), SystemClock()
@@ -70,8 +79,10 @@ def create(folder: Path, count: int) -> list[str]:
     clusters = {dc.name: _create_cluster(context, dc, addresses) for dc in federation.datacenters}
     certificate, key = state.server_certificate(names[0]) or ("", None)
     pem = f"{certificate}{key.reveal() if key else ''}"
-    (folder / "world.json").write_text(json.dumps({"clusters": clusters, "addresses": addresses, "certificate": pem}))
-    return names
+    clusters |= {name: _create_new_cluster(name) for name in NEW_CLUSTERS if large}
+    world = {"clusters": clusters, "addresses": addresses, "certificate": pem, "large": large}
+    (folder / "world.json").write_text(json.dumps(world))
+    return list(clusters)
 
 
 def write_kubeconfig(path: Path, names: list[str], port: int) -> None:
@@ -103,6 +114,17 @@ def _create_cluster(context: Context, dc: Datacenter, addresses: dict[str, str])
         manifest["metadata"].setdefault("resourceVersion", "1")
         found[build_path(manifest["kind"], "" if manifest["kind"] == "Namespace" else dc.namespace, name)] = manifest
     return found
+
+
+def _create_new_cluster(name: str) -> dict[str, Manifest]:
+    """Return the objects that preflight requires, by path."""
+    default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    return api_objects.index(
+        [
+            {"kind": "Namespace", "metadata": {"name": "kube-system", "uid": name}},
+            {"kind": "StorageClass", "metadata": {"name": "standard", "annotations": default}},
+        ]
+    )
 
 
 def _create_pod(name: str, labels: dict[str, str], image: str) -> Manifest:
@@ -165,6 +187,10 @@ class JsonHandler(BaseHTTPRequestHandler):
         """Send a response, with status 404 for None."""
         body = json.dumps({"message": "not found"} if value is None else value).encode()
         self.send_response(200 if value is not None else 404)
+        self.send_header("Content-Type", "application/json")
+        if len(body) > GZIP_FROM_BYTES and "gzip" in self.headers.get("Accept-Encoding", ""):
+            body = gzip.compress(body, 1)
+            self.send_header("Content-Encoding", "gzip")
         self.send_header("Content-Length", str(len(body)))
         self.send_header("X-Consul-Index", "1")
         self.end_headers()
@@ -192,19 +218,18 @@ class ApiServer(JsonHandler):
         _, self.cluster, *rest = url.path.split("/")
         path, query = "/" + "/".join(rest), {name: values[0] for name, values in parse_qs(url.query).items()}
         self.server.count(self.cluster)
-        objects = self.server.world["clusters"][self.cluster]
         if path.endswith("/portforward"):
             self._forward(int(query["ports"]))
-        elif path == "/version":
-            self.send_json({"gitVersion": "v1.34.4"})
-        elif path in objects:
-            self.send_json(objects[path])
         else:
-            wanted = dict(part.split("=") for part in query.get("labelSelector", "").split(",") if part)
-            items = [held for name, held in objects.items() if name.rpartition("/")[0] == path]
-            labeled = [item for item in items if wanted.items() <= item["metadata"].get("labels", {}).items()]
-            parts = path.removeprefix("/api/v1/").split("/")[3 if path.startswith("/apis/") else 0 :]
-            self.send_json({"items": labeled} if len(parts) % 2 else None)  # [namespaces, NAMESPACE,] KIND
+            objects = self.server.world["clusters"][self.cluster]
+            self.send_json(api_objects.read(objects, path, query, self.headers.get("Accept", "")))
+
+    def do_POST(self) -> None:
+        """Allow each access review, and accept each dry run."""
+        self.server.count(self.path.split("/")[1])
+        manifest = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        is_review = manifest["kind"] == "SelfSubjectAccessReview"
+        self.send_json({"status": {"allowed": True}} if is_review else manifest if "dryRun=All" in self.path else None)
 
     def _forward(self, port: int) -> None:
         """Connect the WebSocket to an agent or a Consul server in this process."""
@@ -314,6 +339,8 @@ def main() -> None:
     world = json.loads((folder / "world.json").read_text())
     certificate = folder / "server.pem"
     certificate.write_text(world.pop("certificate"))
+    for objects in world["clusters"].values() if world["large"] else ():
+        objects.update(api_objects.index(large_cluster.create_objects()))
     server = Clusters(world, certificate)
     print(server.server_address[1], flush=True)
     server.serve_forever()

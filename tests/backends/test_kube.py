@@ -213,6 +213,19 @@ def test_terminating_namespace_is_not_permission_error(tmp_path: Path, authority
     assert not isinstance(caught.value, ForbiddenError)
 
 
+def test_refusal_by_policy_of_platform_has_its_hint(tmp_path: Path, authority: CertificateFiles) -> None:
+    message = (
+        'admission webhook "validation.gatekeeper.sh" denied the request: '
+        "[azurepolicy-k8sazurev1uniqueserviceselecto-71] same selector"
+    )
+    with (
+        api_server(authority.issue("server"), {MAPS: status(403, message)}) as url,
+        pytest.raises(ForbiddenError) as caught,
+    ):
+        client(tmp_path, url, authority).patch(REF, {})
+    assert caught.value.hint.endswith("--excluded-ns consul")
+
+
 def test_can_returns_false_for_denied_permission(tmp_path: Path, authority: CertificateFiles) -> None:
     path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
     with api_server(authority.issue("server"), {path: (201, '{"status": {"allowed": false}}')}) as url:

@@ -59,6 +59,7 @@ class KubeContract:
         assert found == [{"data": {"key": name}} for name in "abcde"]
         found = kube.list("ConfigMap", namespace, selector="app=contract", only=("metadata.name",))
         assert found == [{"metadata": {"name": name}} for name in "abcde"]
+        assert not any("managedFields" in metadata for metadata in kube.list_metadata("ConfigMap", namespace))
 
     def test_apply_keeps_unchanged_object(self, kube: Kube, namespace: str) -> None:
         first = kube.apply(config_map("one", namespace, key="value"))

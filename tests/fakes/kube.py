@@ -21,7 +21,7 @@ from fakes.loopback import FileContent, Loopback
 from fakes.objects import copied
 from fakes.workloads import Rollout
 from meshkit.backends.base import Execution, Manifest, Permission, Ref, Reply
-from meshkit.backends.kube_lists import keep_fields
+from meshkit.backends.kube_lists import METADATA_FIELDS, keep_fields
 from meshkit.consul.names import CA
 from meshkit.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
 from meshkit.federation.install.gateway_replacement import DRAINING_LABEL
@@ -192,7 +192,7 @@ class FakeCluster:
         ]
 
     def list_metadata(self, kind: str, namespace: str = "", *, selector: str = "") -> Sequence[Manifest]:
-        return [manifest["metadata"] for manifest in self.list(kind, namespace, selector=selector)]
+        return [item["metadata"] for item in self.list(kind, namespace, selector=selector, only=METADATA_FIELDS)]
 
     def validate(self, manifest: Manifest) -> None:
         self.faults.check("create", objects.resource_of(manifest["kind"]))

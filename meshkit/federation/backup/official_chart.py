@@ -90,7 +90,7 @@ def deregister_missing_pods(context: Context, datacenter: Datacenter) -> None:
     The chart's controller does this only for Services that still exist.
     """
     consul, kube = context.consul(datacenter.name), context.kube[datacenter.name]
-    existing = cache(lambda namespace: {pod["uid"] for pod in kube.list_metadata("Pod", namespace)})
+    existing = cache(lambda place: {pod["metadata"]["uid"] for pod in kube.list("Pod", place, only=("metadata.uid",))})
     missing = set()
     for service in consul.services(datacenter.name):
         for instance in consul.instances(service, datacenter.name):

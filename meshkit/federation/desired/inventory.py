@@ -16,6 +16,7 @@ from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.preflight import cluster_facts, cluster_requirements, stale_resources
+from meshkit.federation.preflight.capacity import NODE_FIELDS
 from meshkit.federation.preflight.cluster_facts import ClusterFacts, Marker
 from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import preflight
@@ -106,7 +107,7 @@ def _reason(kube: Kube, alone: Federation, seen: ClusterFacts) -> str:
 
 def _is_installed(kube: Kube, datacenter: Datacenter) -> bool:
     """Return whether Consul's release exists. Read Helm's Secrets, because helm could start an interactive login."""
-    return bool(kube.list("Secret", datacenter.namespace, selector=f"owner=helm,name={CONSUL_RELEASE}"))
+    return bool(kube.list_metadata("Secret", datacenter.namespace, selector=f"owner=helm,name={CONSUL_RELEASE}"))
 
 
 def find_duplicates(found: Sequence[Candidate], known: Collection[str] = ()) -> dict[str, str]:
@@ -134,7 +135,7 @@ def exclude_duplicates(found: Sequence[Candidate]) -> tuple[Candidate, ...]:
 def _read_nodes_and_namespace(kube: Kube) -> tuple[Sequence[Manifest], Manifest]:
     """Return the nodes and the namespace kube-system, or empty values if the user may not read them."""
     try:
-        nodes = kube.list("Node")
+        nodes = kube.list("Node", only=NODE_FIELDS)
     except ForbiddenError:
         nodes = ()
     try:

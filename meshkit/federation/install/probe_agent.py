@@ -56,9 +56,9 @@ def delete_old_archives(context: Context, datacenter: Datacenter) -> None:
     """Delete ConfigMaps with the agent's program from earlier versions, unless a CronJob uses them."""
     kube, keep = context.kube[datacenter.name], {get_archive_name()}
     keep.update(_list_mounted(kube, datacenter))
-    for item in kube.list("ConfigMap", datacenter.namespace, selector=ARCHIVE_SELECTOR):
-        if item["metadata"]["name"] not in keep:
-            kube.delete(Ref("ConfigMap", item["metadata"]["name"], datacenter.namespace))
+    for item in kube.list_metadata("ConfigMap", datacenter.namespace, selector=ARCHIVE_SELECTOR):
+        if item["name"] not in keep:
+            kube.delete(Ref("ConfigMap", item["name"], datacenter.namespace))
 
 
 def _list_mounted(kube: Kube, datacenter: Datacenter) -> Iterator[str]:

@@ -136,7 +136,8 @@ def create_catalog_calls(context: Context, dc: Datacenter) -> list[Callable[[], 
 
 def detect_region(context: Context, dc: Datacenter) -> str:
     """Return a cluster's region according to its nodes, or an empty string."""
-    return platform_detection.detect_region(context.kube[dc.name].list("Node"), get_platform(dc.platform))
+    nodes = context.kube[dc.name].list("Node", only=("metadata.labels",))
+    return platform_detection.detect_region(nodes, get_platform(dc.platform))
 
 
 def _read_mesh(consul: Consul) -> _Mesh:
