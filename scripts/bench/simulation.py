@@ -119,10 +119,12 @@ def _create_cluster(context: Context, dc: Datacenter, addresses: dict[str, str])
 def _create_new_cluster(name: str) -> dict[str, Manifest]:
     """Return the objects that preflight requires, by path."""
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
+    server = {"addresses": [{"ip": "198.51.100.251"}], "ports": [{"port": 443}]}  # only for the chart's values
     return api_objects.index(
         [
             {"kind": "Namespace", "metadata": {"name": "kube-system", "uid": name}},
             {"kind": "StorageClass", "metadata": {"name": "standard", "annotations": default}},
+            {"kind": "Endpoints", "metadata": {"name": "kubernetes", "namespace": "default"}, "subsets": [server]},
         ]
     )
 
