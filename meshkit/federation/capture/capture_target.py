@@ -95,7 +95,7 @@ def _list_local_names(kube: Kube, dc: Datacenter) -> Iterator[tuple[str, str]]:
     for pod in kube.list("Pod", dc.namespace):
         if address := pod["status"].get("podIP"):
             yield str(address), _get_name(pod)
-    for node in _list_if_allowed(kube, "Node"):
+    for node in _list_nodes_if_allowed(kube):
         for address in node.get("status", {}).get("addresses", ()):
             if address["type"] == "InternalIP":
                 yield str(address["address"]), f"node {_get_name(node)}"
@@ -116,9 +116,9 @@ def _find_remote_names(context: Context, here: Datacenter) -> dict[str, str]:
     return names
 
 
-def _list_if_allowed(kube: Kube, kind: str) -> Collection[Manifest]:
+def _list_nodes_if_allowed(kube: Kube) -> Collection[Manifest]:
     try:
-        return kube.list(kind)
+        return kube.list("Node", only=("metadata.name", "status.addresses"))
     except MeshkitError:
         return ()
 

@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import Any
 
 from meshkit.backends.base import Kube, Manifest, Ref
-from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
+from meshkit.errors import ConflictError, MeshkitError, NotFoundError
+from meshkit.federation.capture import refusal
 from meshkit.federation.capture.capture_target import CaptureTarget
 from meshkit.federation.context import Context
 from meshkit.federation.install import pod_problems
@@ -72,8 +73,9 @@ def _add_container(kube: Kube, ref: Ref, place: CaptureTarget) -> str:
             kube.patch(ref, body, subresource="ephemeralcontainers")
         except ConflictError:
             continue  # the pod's status changed
-        except ForbiddenError as error:
-            raise _explain_refusal(error, place) from error
+        except MeshkitError as error:  # admission policies choose their own HTTP status
+            refusal.raise_if_refused(error, place.datacenter)
+            raise
         return name
     raise MeshkitError(
         f"can't add a container to pod {ref.name}, because the pod changed during all {MAX_ATTEMPTS} attempts",
@@ -90,22 +92,6 @@ def _create_container(name: str, image: str) -> Manifest:
         "command": ["/bin/sh", "-c", WAIT_SCRIPT],
         "securityContext": SECURITY,
     }
-
-
-def _explain_refusal(error: ForbiddenError, place: CaptureTarget) -> MeshkitError:
-    """Return an error that explains why the API server rejected the container."""
-    dc = place.datacenter
-    if "violates PodSecurity" not in error.message:
-        hint = "ask an administrator to let you patch pods/ephemeralcontainers, create pods/exec, and get and list pods"
-        return ForbiddenError(error.text, hint=hint, scope=error.scope)
-    return ForbiddenError(
-        f"Pod Security forbids packet captures in namespace {dc.namespace}",
-        hint="capture on the node with tcpdump and open the file with --read, or allow NET_RAW: "
-        f"{kubectl(dc.context)} label --overwrite namespace {dc.namespace} "
-        "pod-security.kubernetes.io/enforce=privileged",
-        detail=error.message,
-        scope=dc.name,
-    )
 
 
 def _describe_pending(kube: Kube, ref: Ref, name: str, hint: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from capture.traffic import tls
 from fakes.captures import _Program, counts, packet
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
+from meshkit.backends import kube_errors
 from meshkit.backends.base import Ref
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.capture.pod import wire
@@ -24,6 +26,29 @@ POD = "consul-mesh-gateway-6d5f8b9c4-0"
 SECOND = "consul-mesh-gateway-6d5f8b9c4-1"
 PACKETS = tls(out=True, server_port=443).packets
 SHORT_S = 0.01
+
+DENIED = 'admission webhook "{}" denied the request: {}'.format
+REFUSALS = [
+    (
+        400,
+        DENIED(
+            "warden-validating.common-webhooks.networking.gke.io", '{"[denied by autogke-default-linux-capabilities]"'
+        ),
+        "GKE Autopilot",
+        "the other datacenter's gateway",
+    ),
+    (403, DENIED("validation.gatekeeper.sh", "[capabilities] disallowed"), "Gatekeeper", "get constraints"),
+    (400, DENIED("validate.kyverno.svc-fail", "disallow-capabilities"), "Kyverno", "PolicyException"),
+    (400, DENIED("pods.example.com", "{no}"), "admission webhook pods.example.com", "allow root and NET_RAW"),
+    (
+        422,
+        "ValidatingAdmissionPolicy 'no-root' with binding 'all' denied request: no",
+        "ValidatingAdmissionPolicy no-root",
+        "get validatingadmissionpolicy no-root -o yaml",
+    ),
+    (403, "is forbidden: unable to validate against any security context constraint: []", "OpenShift", "NET_RAW"),
+]
+"""The HTTP status and the message of a refusal, the policy's name and a part of the hint."""
 
 
 @pytest.fixture
@@ -174,6 +199,20 @@ class TestContainer:
         assert "--read" in caught.value.hint
         assert "pod-security.kubernetes.io/enforce=privileged" in caught.value.hint
         assert "baseline:latest" in caught.value.detail
+
+    @pytest.mark.parametrize(("status", "message", "policy", "hint"), REFUSALS)
+    def test_error_names_admission_policy(  # noqa: PLR0913, PLR0917 - the columns of the table
+        self, mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, status: int, message: str, policy: str, hint: str
+    ) -> None:
+        def refuse(*_: Any, **__: Any) -> None:
+            raise kube_errors.create_status_error("aks", status, json.dumps({"message": message}).encode(), "", None)
+
+        monkeypatch.setattr(FakeCluster, "patch", refuse)
+        with pytest.raises(ForbiddenError, match=f"^aks: {policy} forbids packet captures") as caught:
+            capture(mesh)
+        assert hint in caught.value.hint
+        assert "patch pods" not in caught.value.hint
+        assert caught.value.detail == message
 
     def test_error_when_permission_is_missing(self, mesh: FakeFederation, cluster: FakeCluster) -> None:
         cluster.faults.forbid("patch", "pods/ephemeralcontainers")
