@@ -6,12 +6,13 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from meshkit import hints
 from meshkit.federation.backup import archive
 
 GOLDEN = Path(__file__).parent / "golden"
@@ -61,6 +62,13 @@ def state_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     root = tmp_path / "state"
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(root))
     return root
+
+
+@pytest.fixture(autouse=True)
+def default_selection() -> Iterator[None]:
+    """Keep the federation that a test's command has selected out of the hints of later tests."""
+    yield
+    hints.selection.reset()
 
 
 @pytest.fixture(autouse=True)

@@ -5,10 +5,12 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
+from meshkit import hints
 from meshkit.kubernetes import kubectl
 from meshkit.model import CheckResult, DatacenterState, FederationState, Verdict
 
@@ -17,10 +19,11 @@ Needs = Literal["nothing", "cluster", "consul"]
 
 @dataclass(frozen=True)
 class Violation:
-    """A reason why a check fails. ``datacenter`` selects the cluster for the command in the hint, and may be empty."""
+    """A reason why a check fails. ``datacenter`` and ``service`` are for the command in the hint, and may be empty."""
 
     datacenter: str
     text: str
+    service: str = ""
 
 
 @dataclass(frozen=True)
@@ -28,7 +31,7 @@ class Check:
     """A health check: a fact that holds in a healthy federation, and a function that finds violations.
 
     ``needs`` is what must be readable in every datacenter. ``codes`` are causes of ``meshkit trace`` that describe the
-    same problem more exactly. ``fill_hint`` replaces ``{kubectl}`` in ``hint``.
+    same problem more exactly. ``fill_hint`` replaces ``{kubectl}`` and ``{service}`` in ``hint``.
     """
 
     code: str
@@ -58,14 +61,22 @@ def _run_check(state: FederationState, check: Check) -> CheckResult:
 
 
 def fill_hint(hint: str, violations: Sequence[Violation], state: FederationState) -> str:
-    """Replace ``{kubectl}`` in a hint with kubectl and the context and namespace of the first violation.
+    """Replace the placeholders in a hint with the context, the namespace and the service of the first violation.
 
-    If no violation has a datacenter, use the placeholders CONTEXT and NAMESPACE.
+    If no violation has a datacenter, use CONTEXT and NAMESPACE.
     """
     named = (dc for violation in violations for dc in state.datacenters if dc.name == violation.datacenter)
     first = next(named, None)
     context, namespace = (first.context, first.namespace) if first else ("CONTEXT", "NAMESPACE")
-    return hint.replace("{kubectl}", kubectl(context, namespace))
+    service = next((violation.service for violation in violations if violation.service), "SERVICE")
+    return hints.complete(fill_placeholders(hint, context, namespace, service))
+
+
+def fill_placeholders(
+    hint: str, context: str = "CONTEXT", namespace: str = "NAMESPACE", service: str = "SERVICE"
+) -> str:
+    """Replace ``{kubectl}`` and ``{service}`` in a hint."""
+    return hint.replace("{kubectl}", kubectl(context, namespace)).replace("{service}", shlex.quote(service))
 
 
 def render_page(check: Check) -> str:
@@ -75,7 +86,7 @@ def render_page(check: Check) -> str:
         "",
         f"  expected: {check.fact}",
         f"  severity: {'error' if check.on_failure == 'fail' else 'warning'}",
-        f"  fix:      {check.hint.replace('{kubectl}', kubectl('CONTEXT', 'NAMESPACE'))}",
+        f"  fix:      {fill_placeholders(check.hint)}",
     ]
     return "\n".join([*lines, *([f"  causes:   {', '.join(sorted(check.codes))}"] if check.codes else [])])
 

@@ -21,18 +21,20 @@ def _find_missing_targets(state: FederationState) -> Iterator[Violation]:
     for failover in view.failovers if view else ():
         for target in failover.datacenters:
             if target not in datacenters:
-                yield Violation(name, f"{failover.service} fails over to the unknown datacenter {target}")
+                text = f"{failover.service} fails over to the unknown datacenter {target}"
+                yield Violation(name, text, failover.service)
                 continue
             there = datacenters[target].consul
             if there and target not in there.unavailable and failover.service not in there.catalogs[target]:
-                yield Violation(target, f"{failover.service} fails over to {target}, but does not run there")
+                text = f"{failover.service} fails over to {target}, but does not run there"
+                yield Violation(target, text, failover.service)
 
 
 def _find_denied(state: FederationState) -> Iterator[Violation]:
     name, view = _find_view(state) or ("", None)
     for failover in view.failovers if view else ():
         if view and not {failover.service, ANY} & view.accessible:
-            yield Violation(name, f"no intention allows connections to {failover.service}")
+            yield Violation(name, f"no intention allows connections to {failover.service}", failover.service)
 
 
 def _find_incomplete(state: FederationState) -> Iterator[Violation]:
@@ -40,7 +42,7 @@ def _find_incomplete(state: FederationState) -> Iterator[Violation]:
     for failover in view.failovers if view else ():
         if not failover.managed:
             text = f"{failover.service} does not fail over if the gateway or network of a datacenter fails"
-            yield Violation(name, text)
+            yield Violation(name, text, failover.service)
 
 
 CHECKS = (
@@ -49,7 +51,7 @@ CHECKS = (
         "failover",
         "services run in all datacenters to which they fail over",
         "start the service in the failover datacenter, or choose other datacenters: "
-        "meshkit failover SERVICE --to nearest",
+        "meshkit failover {service} --to nearest",
         _find_missing_targets,
         on_failure="warn",
     ),
@@ -57,7 +59,7 @@ CHECKS = (
         "failover_not_allowed",
         "failover",
         "intentions allow connections to services with failover",
-        "create an intention: meshkit allow SOURCE SERVICE",
+        "create an intention: meshkit allow SOURCE {service}",
         _find_denied,
         on_failure="warn",
     ),
@@ -65,7 +67,7 @@ CHECKS = (
         "failover_incomplete",
         "failover",
         "requests fail over if a datacenter is unreachable",
-        "remove Failover from the service-resolver, then run: meshkit failover SERVICE --to nearest",
+        "remove Failover from the service-resolver, then run: meshkit failover {service} --to nearest",
         _find_incomplete,
         on_failure="warn",
     ),

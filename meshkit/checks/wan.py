@@ -90,7 +90,7 @@ CHECKS = (
         "wan",
         "each datacenter finds the services of other datacenters in Consul",
         "first fix the connection if datacenters don't reach each other. Then read the log of the container that "
-        "registers the probe: {kubectl} logs -l app=mesh-probe -c register",
+        "registers the probe: {kubectl} logs -l app=mesh-probe,release=mesh-probe -c register --tail 50",
         _find_missing_services,
     ),
 )

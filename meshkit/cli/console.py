@@ -15,6 +15,7 @@ from typing import Any
 
 import typer
 
+from meshkit import hints
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.events import Observer, ignore
 
@@ -95,11 +96,11 @@ def print_error(error: MeshkitError) -> None:
         if part.detail:
             typer.echo(textwrap.indent(part.detail.rstrip(), "      "), err=True)
         if part.hint:
-            typer.echo(f"    hint: {part.hint}", err=True)
+            typer.echo(f"    hint: {hints.complete(part.hint)}", err=True)
     if error.hint:
         print_hint(error.hint)
     for note in getattr(error, "__notes__", ()):  # from add_note()
-        _line("note", note, typer.colors.CYAN)
+        _line("note", hints.complete(note), typer.colors.CYAN)
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
@@ -108,7 +109,7 @@ def print_error(error: MeshkitError) -> None:
 
 def print_hint(text: str) -> None:
     """Print a hint on stderr."""
-    _line("hint", text, typer.colors.CYAN)
+    _line("hint", hints.complete(text), typer.colors.CYAN)
 
 
 def print_usage_error(error: typer.TyperException) -> None:

@@ -95,4 +95,4 @@ def _create_unnamed_error(name: str, members: Collection[str]) -> UsageError:
 def _load(name: str, namespace: str, passphrase: bytes | None, contexts: Sequence[str] = ()) -> State:
     """Return the state of a new federation, or of one on this machine or in these contexts (default: all)."""
     found = state_loading.find(name, namespace, contexts)
-    return state_loading.load(found, passphrase) if found else State(name, passphrase)
+    return state_loading.load(found, passphrase) if found else state_loading.select(name, passphrase)

@@ -14,6 +14,7 @@ from rich.status import Status
 from rich.table import Table
 from rich.text import Text
 
+from meshkit import hints
 from meshkit.events import Event, Finished, Note, Observer, Progress, Started, TaskFailed
 
 LOG_INTERVAL_S = 30.0
@@ -130,7 +131,7 @@ def _format_event(event: Event) -> str:
         case TaskFailed():
             return f"✘ {where}{event.task}: {event.message}"
         case Note():
-            return f"! {where}{event.text}"
+            return f"! {where}{hints.complete(event.text)}"
 
 
 def _styled(event: Event) -> str:

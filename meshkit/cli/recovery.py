@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -130,7 +131,8 @@ def _require_lost(federation: Federation, name: str, context: str) -> None:
     except (UnreachableError, UsageError):  # the kubeconfig may no longer have the context
         return
     except MeshkitError as error:
-        error.hint = f"delete the context if the cluster no longer exists: kubectl config delete-context {old}"
+        command = f"kubectl config delete-context {shlex.quote(old)}"
+        error.hint = f"delete the context if the cluster no longer exists: {command}"
         raise
     raise UsageError(
         f"can't recover datacenter {name}: its cluster {old} still responds",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from meshkit import hints
 from meshkit.backends.base import Kube
 from meshkit.backends.kubeconfig_entries import read_contexts
 from meshkit.cli import clients, console
@@ -12,7 +13,7 @@ from meshkit.errors import UsageError
 from meshkit.federation.desired import discover, merge
 from meshkit.federation.state import shared_state, state_directory
 from meshkit.federation.state.state_directory import FederationIdentity, State
-from meshkit.model import DEFAULT_NAMESPACE, Datacenter, Federation
+from meshkit.model import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, Datacenter, Federation
 
 
 def find(name: str, namespace: str = "", contexts: Sequence[str] = ()) -> FederationIdentity | None:
@@ -29,12 +30,19 @@ def load(found: FederationIdentity, passphrase: bytes | None) -> State:
     local = State(name).identity()
     if local and local.generation and local.id != found.id:
         name, local = f"{name}-{found.id[:8]}", None  # this machine has another federation with the same name
-    state = State(name, passphrase)
+    state = select(name, passphrase)
     shared_state.refresh(state, found, open_cluster, partial(find_contexts, found))
     newest = state.identity()
     if local and newest:
         print_changes(f"using newer settings from the clusters of federation {name}:", local, newest.federation)
     return state
+
+
+def select(name: str, passphrase: bytes | None) -> State:
+    """Return a federation's state directory. Make hints name the federation, unless commands find it by default."""
+    is_default = {name, *state_directory.known()} == {DEFAULT_FEDERATION}
+    hints.selection.federation = "" if is_default else name
+    return State(name, passphrase)
 
 
 def print_changes(title: str, before: FederationIdentity, after: Federation) -> None:

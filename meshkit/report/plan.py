@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from meshkit import hints
 from meshkit.changes import Change, StepResult
 from meshkit.consul.names import probe_service
 from meshkit.model import Federation, host_port
@@ -57,11 +58,11 @@ def result_as_text(federation: Federation, results: Sequence[StepResult], addres
         role = "primary" if dc.primary else "secondary"
         lines.append(f"  {dc.name:<12} {role:<10} gateway {host_port(addresses.get(dc.name, '?'), dc.gateway_port)}")
     if not federation.pairs:
-        return "\n".join([*lines, "next: add another cluster with meshkit federate CONTEXT"])
+        return "\n".join([*lines, hints.complete("next: add another cluster with meshkit federate CONTEXT")])
     lines.append("  verified the mesh between all datacenters")
     source, target = federation.pairs[0]
     allow = f"meshkit allow {probe_service(source.name)} {probe_service(target.name)}"
-    return "\n".join([*lines, f"next: meshkit status; meshkit check; {allow}"])
+    return "\n".join([*lines, hints.complete(f"next: meshkit status; meshkit check; {allow}")])
 
 
 def result_as_json(

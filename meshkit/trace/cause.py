@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from meshkit import hints
 from meshkit.kubernetes import kubectl
 from meshkit.trace.evidence import Evidence, PathEnd
 from meshkit.trace.hops import DESCRIPTIONS, Hop
@@ -93,7 +94,7 @@ def _create_finding(evidence: Evidence, cause: Cause, detection: Detection) -> F
     datacenter = detection.datacenter or evidence.route.destination.datacenter
     hop, severity = detection.hop or cause.hop, detection.severity or cause.severity
     fix = fill_placeholders(detection.fix or cause.fix, _get_names(evidence, datacenter, hop) | dict(detection.names))
-    return Finding(cause.code, hop, datacenter, cause.fact, detection.text, fix, severity)
+    return Finding(cause.code, hop, datacenter, cause.fact, detection.text, hints.complete(fix), severity)
 
 
 def fill_placeholders(fix: str, names: Mapping[str, str]) -> str:

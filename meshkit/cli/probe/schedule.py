@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from meshkit import hints
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output, Yes, confirm
@@ -73,7 +74,8 @@ def schedule(
     with federations.connect(found, state) as opened, lock.held(opened) as locked:
         schedules.deploy_schedule(locked, wanted)
     entries = "1 entry" if len(wanted) == 1 else f"{len(wanted)} entries"
-    typer.echo(f"scheduled {entries} in {', '.join(names)}; to see the results, run meshkit probe results")
+    results = hints.complete("run meshkit probe results")
+    typer.echo(f"scheduled {entries} in {', '.join(names)}; to see the results, {results}")
 
 
 @app.command(name="list")
@@ -95,7 +97,7 @@ def list_(*, federation: ExistingFederation, output: Output = "table") -> None:
         console.print_json({name: plan.as_json(one.wanted) for name, one in found.items()})
         return
     if not found:
-        typer.echo("found no schedule; to create one, run meshkit probe schedule")
+        typer.echo(hints.complete("found no schedule; to create one, run meshkit probe schedule"))
         return
     merged = plan.merge_rows({name: one.wanted for name, one in found.items()})
     console.print_table((*plan.COLUMNS, "in"), [(*row, place) for row, place in merged])

@@ -32,7 +32,7 @@ from meshkit.federation.config_entries import controller
 from meshkit.federation.config_entries.compare_and_set import ConfigEntryStore, StoredEntry
 from meshkit.federation.context import Context
 from meshkit.federation.install.manifests import MANAGED
-from meshkit.kubernetes import get_condition
+from meshkit.kubernetes import get_condition, kubectl
 
 TASK = "settings"
 WEBHOOK_S = 15.0
@@ -168,9 +168,11 @@ class ResourceStore(ConfigEntryStore):
         kind = {"kind": resource["kind"]}
         if found and resources.get_entry_name(found | kind) != resources.get_entry_name(resource):
             name = resource["metadata"]["name"]
+            command = kubectl(self._primary.context, _ref(resource).namespace)
             raise MeshkitError(
                 f"{resource['kind']} {name} already exists for another destination",
-                hint=f"save resource {name} with kubectl get -o yaml, delete it, then create it with another name",
+                hint="save the resource, delete it, then create it with another name. Show it with: "
+                f"{command} get {resource['kind'].lower()} {name} -o yaml",
                 scope=self._primary.name,
             ) from error
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from functools import partial
 
 from meshkit.backends.base import Consul, Manifest
@@ -13,6 +14,7 @@ from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
 from meshkit.federation.config_entries import compare_and_set, resource_store
 from meshkit.federation.context import Context
+from meshkit.kubernetes import kubectl
 from meshkit.model import Datacenter
 
 TASK = "intentions"
@@ -45,11 +47,12 @@ def write(context: Context, wanted: Intention) -> bool:
     if wanted == Intention(ANY, ANY, "allow"):
         raise UsageError(
             "an intention that allows all requests would disable access control",
-            hint="allow single services, and use '*' only for the source or the destination: meshkit allow SRC DST",
+            hint="allow single services, and use '*' only for the source or the destination: "
+            "meshkit allow SOURCE DESTINATION",
         )
     consul = context.consul(context.federation.primary.name)
     entries = resource_store.create_store(context)
-    editor = "kubectl edit serviceintentions" if context.federation.official else "consul config write"
+    editor = _describe_editing(context, wanted.destination)
     changed = compare_and_set.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
         _note_unknown(context, consul, wanted)
@@ -67,7 +70,7 @@ def remove(context: Context, source: str, destination: str) -> bool:
     if (source, destination) == (DEFAULT_DENY.source, DEFAULT_DENY.destination):
         raise UsageError(
             "can't remove the default-deny intention, because it protects all services",
-            hint="allow single services instead: meshkit allow SRC DST",
+            hint="allow single services instead: meshkit allow SOURCE DESTINATION",
         )
     entries = resource_store.create_store(context)
     return compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
@@ -93,6 +96,14 @@ def _find_missing_replication(context: Context, datacenter: Datacenter, wanted: 
     return "" if wanted in found else "intention not replicated from the primary yet"
 
 
+def _describe_editing(context: Context, destination: str) -> str:
+    """Return a sentence with the command that leads to a destination's intentions."""
+    if context.federation.official:
+        return f"Find its resource with: {kubectl(context.federation.primary.context)} get serviceintentions -A"
+    read = f"meshkit consul -- config read -kind service-intentions -name {shlex.quote(destination)}"
+    return f"Change the entry, and write it with meshkit consul -- config write -. Show the entry with: {read}"
+
+
 def _check_permissions(entry: Manifest | None, wanted: Intention, editor: str) -> None:
     """Raise MeshkitError if the intention has HTTP permissions, which a new action would delete."""
     for source in (entry or {}).get("Sources") or ():
@@ -100,7 +111,7 @@ def _check_permissions(entry: Manifest | None, wanted: Intention, editor: str) -
             raise MeshkitError(
                 f"can't replace the intention from {wanted.source} to {wanted.destination}, "
                 "because it has HTTP permissions",
-                hint=f"edit the intention yourself, because meshkit would delete its permissions: {editor}",
+                hint=f"edit the intention yourself, because meshkit would delete its permissions. {editor}",
             )
 
 

@@ -35,7 +35,7 @@ def _plan(context: Context) -> tuple[Change, ...]:
         raise MeshkitError(
             "can't replace the mesh CA's key, because Consul does not manage it",
             hint="replace the key where you manage it, then update Consul: "
-            "consul connect ca set-config -config-file FILE",
+            "meshkit consul -- connect ca set-config -config-file /dev/stdin < FILE",
         )
     return () if _find_pending(context) else (Change("create", "root CA for sidecars and gateways"),)
 

@@ -171,7 +171,8 @@ def _claim(context: Context, identity: FederationIdentity) -> None:
                     raise create_conflict_error() from error
                 raise MeshkitError(
                     f"another run has just added the cluster to federation {found.federation}",
-                    hint="remove the cluster from that federation first, with meshkit leave or meshkit destroy",
+                    hint="remove the cluster from that federation first: "
+                    f"meshkit leave --federation {found.federation} {found.datacenter}",
                     scope=dc.name,
                 ) from error
 

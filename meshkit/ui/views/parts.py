@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from meshkit import hints
 from meshkit.report.formatting import format_period
 from meshkit.report.html.components import sign
 from meshkit.report.html.markup import Content, Markup, tag
@@ -29,6 +30,7 @@ def heading(title: str, text: Content = None, *buttons: Markup) -> Markup:
 
 def fix(hint: str) -> Markup | None:
     """Return a hint with its command, which can be copied."""
+    hint = hints.complete(hint)
     found = COMMAND.fullmatch(hint)
     if not found:
         return tag("small", hint) if hint else None

@@ -103,7 +103,7 @@ def test_write_keeps_http_permissions(mesh: FakeFederation, cluster: FakeCluster
     cluster.put(create_user_resource(permitted))
     with pytest.raises(MeshkitError, match="the intention from web to api, because it has HTTP permissions") as raised:
         service_intentions.write(mesh.context(), ALLOW)
-    assert raised.value.hint.endswith("kubectl edit serviceintentions")
+    assert raised.value.hint.endswith(" get serviceintentions -A")
 
 
 def test_write_uses_api_for_entry_from_api(mesh: FakeFederation, cluster: FakeCluster) -> None:
@@ -245,10 +245,7 @@ def test_resource_for_another_destination_is_an_error(mesh: FakeFederation, clus
         MeshkitError, match="ServiceIntentions meshkit-api already exists for another destination"
     ) as raised:
         service_intentions.write(mesh.context(), ALLOW)
-    assert (
-        raised.value.hint
-        == "save resource meshkit-api with kubectl get -o yaml, delete it, then create it with another name"
-    )
+    assert raised.value.hint.endswith(" -n consul get serviceintentions meshkit-api -o yaml")
     assert (cluster.find(OURS) or {})["spec"] == taken["spec"]
 
 
