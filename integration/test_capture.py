@@ -17,7 +17,9 @@ from typing import Any
 import pytest
 from clusters import DELAY_S, FIRST, SECOND, WAN
 from federation.mesh import NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
+from pasting.shell import paste
 
+from hint_commands import find_commands
 from meshkit.lab.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -27,6 +29,7 @@ RTT_S, SLACK_S, NEAR_S = 2 * DELAY_S, 0.035, 0.03
 PATIENCE_S = "10"
 """Timeout of a request in seconds, because wget has none by default."""
 
+POLICY = "no-ephemeral-containers"
 CANARY = "canary-5c1f0d9b"
 PROGRAM = "memfd_create"
 """Part of the command line that identifies meshkit's capture program in the pod."""
@@ -256,6 +259,39 @@ def test_pod_security_that_forbids_capture_is_reported(federated: Mesh) -> None:
     assert (refused.returncode, refused.stdout) == (1, "")
     assert re.search(rf"error: {SECOND}: .*Pod Security", refused.stderr)
     assert re.search("hint: .*tcpdump", refused.stderr)
+
+
+def test_admission_policy_that_forbids_capture_is_reported(federated: Mesh) -> None:
+    # A policy refuses with HTTP status 422, unlike Pod Security. The previous test left a pod without a capture.
+    rule = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"]}
+    specs = {
+        "ValidatingAdmissionPolicy": {
+            "matchConstraints": {"resourceRules": [rule | {"resources": ["pods/ephemeralcontainers"]}]},
+            "validations": [{"expression": "false", "message": "ephemeral containers are not allowed"}],
+        },
+        "ValidatingAdmissionPolicyBinding": {"policyName": POLICY, "validationActions": ["Deny"]},
+    }
+    common = {"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": POLICY}}
+    try:
+        federated.lab.apply(SECOND, NAMESPACE, *(common | {"kind": kind, "spec": spec} for kind, spec in specs.items()))
+        wait_for(lambda: _is_container_refused(federated), "the policy's effect")
+        refused = federated.meshkit("capture", SECOND, "--for", "1s", check=False)
+        (command,) = find_commands(refused.stderr.partition("hint: ")[2].partition("\n")[0])
+        shown = paste(federated.lab, command)
+    finally:
+        federated.lab.kubectl(SECOND, "delete", ",".join(specs), POLICY, "--ignore-not-found")
+        wait_for(lambda: not _is_container_refused(federated), "the end of the policy")
+    assert (refused.returncode, refused.stdout) == (1, "")
+    assert f"error: {SECOND}: ValidatingAdmissionPolicy {POLICY} forbids packet captures" in refused.stderr
+    assert "ephemeral containers are not allowed" in refused.stderr
+    assert "ephemeral containers are not allowed" in shown.stdout
+
+
+def _is_container_refused(mesh: Mesh) -> bool:
+    pod = mesh.lab.get(SECOND, "-n", NAMESPACE, "pods", "-l", "component=mesh-gateway")["items"][0]["metadata"]["name"]
+    patch = json.dumps({"spec": {"ephemeralContainers": [{"name": "trial", "image": "trial"}]}})
+    options = ("--subresource=ephemeralcontainers", "--dry-run=server", "-p", patch)
+    return not mesh.lab.kubectl(SECOND, "-n", NAMESPACE, "patch", "pod", pod, *options, check=False)
 
 
 def _one_gateway(mesh: Mesh) -> bool:

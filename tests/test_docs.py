@@ -54,7 +54,7 @@ def _get_commands() -> Iterator[tuple[str, ...]]:
             command = []
 
 
-def _parse(arguments: tuple[str, ...]) -> None:
+def parse(arguments: tuple[str, ...]) -> None:
     """Parse arguments like the command line, without running the command."""
     command, context = typer.main.get_command(app), None
     rest = [argument for argument in arguments if argument not in EAGER]
@@ -75,7 +75,7 @@ def _parse(arguments: tuple[str, ...]) -> None:
 
 @pytest.mark.parametrize("arguments", sorted(set(_get_commands())), ids=" ".join)
 def test_command_parses(arguments: tuple[str, ...]) -> None:
-    _parse(arguments)
+    parse(arguments)
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_command_parses(arguments: tuple[str, ...]) -> None:
 )
 def test_parse_rejects_wrong_command(wrong: tuple[str, ...]) -> None:
     with pytest.raises(typer.TyperException):
-        _parse(wrong)
+        parse(wrong)
 
 
 def test_intentions_contain_service_names() -> None:

@@ -1,0 +1,99 @@
+"""Render the fix of each cause and the hint of each check for a real federation, and paste their commands.
+
+This works with both charts. It finds new causes and checks by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+from clusters import Lab
+from federation.mesh import NAME, wait_for
+from pasting import shell
+
+from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
+from meshkit import hints
+from meshkit.checks.catalog import ALL_CHECKS
+from meshkit.checks.check import Violation, fill_hint
+from meshkit.cli import clients
+from meshkit.consul.names import GATEWAY_SERVICE, probe_service
+from meshkit.events import ignore
+from meshkit.federation.context import Context
+from meshkit.federation.observe import observe
+from meshkit.federation.state.state_directory import State
+from meshkit.federation.tracing.gather import Trace
+from meshkit.trace.cause import Cause, Detection, evaluate
+from meshkit.trace.causes import ALL_CAUSES
+from meshkit.trace.hops import ServicePath, ServiceRef
+
+TIMEOUT_S = 60.0
+
+
+def find_problems(lab: Lab) -> dict[str, str]:
+    """Return the commands that don't work, with the reasons. The probe of the secondary connects to the primary's."""
+    with _connect(lab) as context:
+        secondary, primary = context.federation.secondaries[0].name, context.federation.primary.name
+        path = ServicePath(*(ServiceRef(name, probe_service(name)) for name in (secondary, primary)))
+        texts = [*_render_fixes(context, path), *_render_hints(context, path)]
+        commands = {command: code for code, text in texts for command in find_commands(text)}
+        assert len(commands) > len(shell.RUNS)
+        problems = {f"{code}: {each}": shell.find_problem(lab, context, each) for each, code in commands.items()}
+    return {command: problem for command, problem in problems.items() if problem}
+
+
+@contextmanager
+def _connect(lab: Lab) -> Iterator[Context]:
+    """Connect to the federation, and select it as the command line does on a machine with several federations."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KUBECONFIG", str(lab.kubeconfig))
+        patch.setenv("MESHKIT_STATE_DIR", str(lab.state))
+        patch.setattr(hints.selection, "federation", NAME)
+        state = State(NAME)
+        identity = state.identity()
+        assert identity
+        with clients.connect(identity.federation, state, ignore, TIMEOUT_S) as context:
+            yield context
+
+
+def _render_fixes(context: Context, path: ServicePath) -> Iterator[tuple[str, str]]:
+    """Yield each fix for both datacenters, as if a trace had detected its cause there."""
+    traces = []
+
+    def has_pods() -> bool:
+        traces.append(Trace(context, path)())
+        return all(side.pod for side in traces[-1].sides)
+
+    wait_for(has_pods, "a trace that finds both pods")
+    for cause in _list_causes(path.destination.service):
+        service = GATEWAY_SERVICE if "gateway" in cause.hop else path.destination.service
+        names = {"service": service, "name": service, "kind": "service-resolver", "address": "192.0.2.1"}
+        found = [Detection("", end.datacenter, names=names) for end in (path.source, path.destination)]
+        detected = replace(cause, detect=lambda _, found=found: found)  # type: ignore[misc]
+        yield from ((cause.code, finding.fix) for finding in evaluate(traces[-1], detected))
+
+
+def _list_causes(value: str) -> Iterator[Cause]:
+    """Yield all causes, and a cause for each other text in their modules, because detections can replace the fix."""
+    yield from ALL_CAUSES
+    known = {text for cause in ALL_CAUSES for text in (cause.fact, cause.symptom, cause.evidence, cause.fix)}
+    sample = next(cause for cause in ALL_CAUSES if cause.hop == "destination sidecar")
+    for path in sorted((ROOT / "meshkit/trace/causes").glob("*.py")):
+        for line, text in read_texts(path):
+            if text not in known:
+                yield replace(sample, code=f"{path.name}:{line}", fix=text.replace(VALUE, value).replace(QUOTED, value))
+
+
+def _render_hints(context: Context, path: ServicePath) -> Iterator[tuple[str, str]]:
+    """Yield the hint of each check for both datacenters."""
+    state = observe(context)
+    for check in ALL_CHECKS:
+        for end in (path.source, path.destination):
+            hint = fill_hint(check.hint, [Violation(end.datacenter, "", path.destination.service)], state)
+            # Only the user knows which service may connect.
+            yield (
+                check.code,
+                hint.replace("SOURCE", path.source.service) if check.code == "failover_not_allowed" else hint,
+            )

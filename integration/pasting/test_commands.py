@@ -1,0 +1,69 @@
+"""Test that the commands in fixes and hints work when pasted, and test ``meshkit consul``."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from clusters import FIRST, SECOND
+from federation.mesh import Mesh, wait_for
+from pasting import catalog
+from pasting.shell import paste
+
+pytestmark = pytest.mark.lab
+
+
+def test_commands_of_all_causes_and_checks_work(federated: Mesh) -> None:
+    problems = catalog.find_problems(federated.lab)
+
+    assert not problems, "\n".join(f"{command}\n  {problem}" for command, problem in problems.items())
+
+
+def test_consul_passes_stdin_arguments_and_exit_code(federated: Mesh) -> None:
+    key, value = "it's a $key", "line\0\n" * 20_000
+    file = federated.lab.state.with_name("value")
+    file.write_text(value, encoding="utf-8")
+
+    written = paste(federated.lab, f"meshkit consul --datacenter {SECOND} -- kv put {shlex.quote(key)} - < {file}")
+    read = federated.meshkit("consul", "--datacenter", SECOND, "kv", "get", key)
+    in_primary = federated.meshkit("consul", "--", "kv", "get", key, check=False)
+    federated.meshkit("consul", "--datacenter", SECOND, "kv", "delete", key)
+
+    assert written.returncode == 0, written.stderr
+    assert (read.stdout, read.stderr) == (f"{value}\n", "")
+    assert (in_primary.returncode, in_primary.stdout) == (1, "")
+    assert f"No key exists at: {key}" in in_primary.stderr
+
+
+def test_consul_explains_local_file(federated: Mesh) -> None:
+    file = federated.lab.state.with_name("entry.json")
+    file.write_text(json.dumps({"Kind": "service-defaults", "Name": "web"}), encoding="utf-8")
+
+    done = federated.meshkit("consul", "config", "write", str(file), check=False)
+
+    assert done.returncode == 1
+    assert f"hint: pass - instead of {file} and redirect stdin" in done.stderr
+
+
+def test_consul_shows_no_token_in_pod_and_ends_with_meshkit(federated: Mesh) -> None:
+    def list_processes() -> str:
+        return federated.kubectl(FIRST, "exec", "consul-server-0", "-c", "consul", "--", "ps", "-o", "args")
+
+    token = federated.lab.get(FIRST, "-n", "consul", "secret", "meshkit-bootstrap-token")["data"]["token"]
+    program = Path(sys.executable).with_name("meshkit")
+    with subprocess.Popen(
+        [program, "consul", "watch", "-type", "nodes", "true"], env=federated.lab.environment, stdout=subprocess.DEVNULL
+    ) as run:
+        try:
+            wait_for(lambda: "consul watch" in list_processes(), "Consul's program")
+            is_visible = base64.b64decode(token).decode() in list_processes()
+        finally:
+            run.kill()
+
+    assert not is_visible
+    wait_for(lambda: "meshkit-consul" not in (found := list_processes()) and "watch" not in found, "the program's end")
