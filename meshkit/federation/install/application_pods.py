@@ -27,6 +27,17 @@ SELECTORS = (f"{STATUS_LABEL}=injected", f"{API_GATEWAY_LABEL}=true")
 
 CA_VARIABLE = "CONSUL_CACERT_PEM"
 MAX_NAMES = 5
+METADATA = ("metadata.name", "metadata.namespace", "metadata.labels")
+FIELDS = (
+    *METADATA,
+    "metadata.ownerReferences",
+    "metadata.deletionTimestamp",
+    "spec.initContainers.env.name",
+    "spec.initContainers.env.value",
+    "status.phase",
+    "status.containerStatuses.state",
+)
+"""The fields to keep from each pod, because a whole pod takes about 100 kB of memory."""
 
 
 @dataclass(frozen=True)
@@ -69,7 +80,8 @@ def list_pods(context: Context, datacenters: Sequence[Datacenter]) -> list[Appli
     """Return the pods that have not ended and are not being deleted. The light chart has no such pods."""
 
     def read(dc: Datacenter) -> list[Manifest]:
-        found = (pod for selector in SELECTORS for pod in context.kube[dc.name].list("Pod", selector=selector))
+        kube = context.kube[dc.name]
+        found = (pod for selector in SELECTORS for pod in kube.list("Pod", selector=selector, only=FIELDS))
         return list(filter(_is_active, found))
 
     if not context.federation.official:
@@ -98,9 +110,10 @@ def report_missing_sidecars(context: Context) -> None:
 
 def _find_without_sidecar(context: Context, dc: Datacenter) -> list[ApplicationPod]:
     kube = context.kube[dc.name]
+    listed = (pod["metadata"] for pod in kube.list("Pod", only=(*METADATA, "metadata.annotations")))
     names = [
         Ref("Pod", metadata["name"], metadata["namespace"])
-        for metadata in kube.list_metadata("Pod", "")
+        for metadata in listed
         if (metadata.get("annotations") or {}).get(pod_webhook.ANNOTATION) in pod_webhook.TRUE
         and STATUS_LABEL not in (metadata.get("labels") or {})
     ]

@@ -10,7 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from meshkit.backends.base import Kube, Ref
-from meshkit.consul.names import CONSUL_OBJECTS, CONSUL_RELEASE, CONTROLLER_LOCK, INJECTOR, INJECTOR_SELECTOR
+from meshkit.consul.names import (
+    CONSUL_OBJECTS,
+    CONSUL_RELEASE,
+    CONTROLLER_LOCK,
+    INJECTOR,
+    INJECTOR_SELECTOR,
+    NETWORK_TEST,
+)
 from meshkit.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.events import Note, Progress
 from meshkit.federation.config_entries import controller
@@ -136,6 +143,7 @@ def delete_remaining(context: Context, dc: Datacenter) -> None:
     if any(crd.is_deleting for crd in _list_own_crds(kube, dc)):
         remove_finalizers(context, dc, only_deleting=True)
     _remove_webhooks(kube, dc)
+    kube.delete(Ref("ValidatingWebhookConfiguration", NETWORK_TEST))  # from a killed preflight
     kube.delete(Ref("Lease", CONTROLLER_LOCK, namespace))
     for ref in _find_remaining(kube, namespace):
         kube.delete(ref)
