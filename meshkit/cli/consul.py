@@ -43,7 +43,7 @@ def consul(
       meshkit consul -- members -wan
       meshkit consul --datacenter eks -- config read -kind service-resolver -name backend
       meshkit consul -- config write - < resolver.hcl
-      meshkit consul --pod consul-server-1 -- monitor -log-level debug
+      meshkit consul --pod consul-server-1 -- info
     """
     from meshkit.federation import consul_cli
     from meshkit.federation.probing.targets import find_datacenter
