@@ -58,9 +58,9 @@ def test_existing_crds_are_used_unless_policy_denies_missing_one(
 ) -> None:
     lab, tcp = unfederated.lab, json.dumps(create_crd("tcproutes", "TCPRoute", "v1alpha2"))
     chart = shutil.copytree(STANDIN, tmp_path / "consul")
-    condition = "{{- if .Values.connectInject.apiGateway.manageNonStandardCRDs }}"
+    condition = "{{- if (.Values.connectInject.apiGateway).manageNonStandardCRDs }}"
     (chart / "templates" / "crd.yaml").write_text(f"{condition}\n{tcp}\n{{{{- end }}}}\n")
-    command = ("federate", context, "--chart", str(chart), "--dry-run")
+    command = ("federate", *unfederated.names, "--chart", str(chart), "--dry-run")
 
     assert "using the cluster's CRDs of the Gateway API" in lab.meshkit(*command).stderr
     assert "tcproutes" not in lab.kubectl(context, "get", "crd")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import pod
+from clusters import CONSUL_IMAGE
 from federation.mesh import NAMESPACE, Mesh, wait_for
 
 from meshkit.consul.names import NETWORK_TEST
@@ -27,9 +27,8 @@ def mesh(unfederated: Mesh) -> Iterator[Mesh]:
     """Return clusters behind the firewall. The primary's namespace enforces the Pod Security level restricted."""
     lab, primary = unfederated.lab, unfederated.names[0]
     with lab.switched("--firewall"):
-        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
-        namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE, "labels": labels}}
-        lab.apply(primary, NAMESPACE, namespace)
+        lab.kubectl(primary, "create", "namespace", NAMESPACE, check=False)  # destroy may have kept it
+        lab.kubectl(primary, "label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
         yield unfederated
     unfederated.destroy()
     for name in unfederated.names:
@@ -60,7 +59,7 @@ def test_killed_test_blocks_nothing(mesh: Mesh) -> None:
     mesh.stop_at(f"{secondary}: .*{LISTENER}", signal.SIGKILL, "federate", *mesh.names, *CHART)
     assert any(each.startswith(WEBHOOK_KIND.lower()) for each in list_leftovers(mesh))
     mesh.lab.kubectl(secondary, "-n", NAMESPACE, "create", "configmap", "theirs", "--dry-run=server")
-    mesh.lab.kubectl(secondary, "create", "--dry-run=server", "-f", "-", text=yaml.safe_dump(pod("theirs", "true")))
+    mesh.lab.kubectl(secondary, "run", "theirs", "--image", CONSUL_IMAGE, "--dry-run=server")
 
 
 def test_blocked_connections_are_reported_and_hints_open_them(mesh: Mesh, tmp_path: Path) -> None:
