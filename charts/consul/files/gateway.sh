@@ -1,6 +1,5 @@
 # Register the mesh gateway in the catalog, then write Envoy's bootstrap configuration. In a secondary, registering fails
-# until the token is replicated from the primary, so retry it and log each new reason. The connect timeout is short,
-# because connections that start while kube-proxy updates its rules never succeed.
+# until the token is replicated from the primary, so retry it and log each new reason.
 set -eu
 umask 077
 case $LAN_ADDRESS in
@@ -11,22 +10,33 @@ work=/envoy
 { printf 'X-Consul-Token: '; cat "$CONSUL_HTTP_TOKEN_FILE"; } > "$work/header"
 sed "s/@LAN_ADDRESS@/$LAN_ADDRESS/g" /config/registration.json > "$work/registration.json"
 
+# The connect timeout is short at first, because connections that start while kube-proxy updates its rules never succeed.
+# But it includes DNS and TLS, which can be slow. So raise it after curl has timed out (exit code 28) 8 times in a row.
+connect_s=0.4
+timeouts=0
+pause() {
+  if [ "$1" = 28 ]; then timeouts=$((timeouts + 1)); else timeouts=0; fi
+  [ "$timeouts" -lt 8 ] || connect_s=4
+  sleep 0.25
+}
+
 last=
-until reason=$(curl --silent --show-error --fail-with-body --connect-timeout 0.4 --max-time 5 --cacert "$CONSUL_CACERT" \
+until reason=$(curl --silent --show-error --fail-with-body --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
   --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" --request PUT --header "@$work/header" \
   --data-binary "@$work/registration.json" "https://$CONSUL_TLS_SERVER_NAME:8501/v1/catalog/register" 2>&1); do
+  code=$?
   [ "$reason" = "$last" ] || echo "not registered yet: $reason"
   last=$reason
-  sleep 0.25
+  pause "$code"
 done
 rm "$work/header"
 echo "registered with LAN address $LAN_ADDRESS and WAN address $WAN_ADDRESS"
 
 # Start Envoy after the datacenter has its Connect CA. Before that, Consul rejects Envoy, which then waits longer each time.
-until curl --silent --fail --connect-timeout 0.4 --max-time 5 --cacert "$CONSUL_CACERT" \
+until roots=$(curl --silent --fail --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
   --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" \
-  "https://$CONSUL_TLS_SERVER_NAME:8501/v1/connect/ca/roots" 2>&1 | grep -q '"ActiveRootID": *"[^"]'; do
-  sleep 0.25
+  "https://$CONSUL_TLS_SERVER_NAME:8501/v1/connect/ca/roots") && echo "$roots" | grep -q '"ActiveRootID": *"[^"]'; do
+  pause $?
 done
 
 CONSUL_HTTP_ADDR="https://$SERVER_HOST:8501" consul connect envoy -gateway=mesh -proxy-id=mesh-gateway \

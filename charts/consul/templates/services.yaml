@@ -27,7 +27,8 @@ metadata:
   namespace: {{ .Release.Namespace }}
   labels: {{- include "consul.labels" (dict "root" . "component" "server") | nindent 4 }}
 spec:
-  selector: {{- include "consul.selector" (dict "root" . "component" "server") | nindent 4 }}
+  # AKS's Deployment Safeguards refuse a selector that another Service with these ports has.
+  selector: {app: consul, component: server}
   ports:
     - {name: https, port: 8501, targetPort: 8501}
     - {name: grpc-tls, port: 8503, targetPort: 8503}

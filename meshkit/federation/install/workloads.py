@@ -49,8 +49,13 @@ def find_unready(context: Context, datacenter: Datacenter, *workloads: Workload)
 
 
 def wait_until_ready(context: Context, task: str, datacenter: Datacenter, *workloads: Workload) -> None:
-    """Wait until all workloads are ready. Errors describe the pods that are not ready."""
+    """Wait until all workloads are ready. Errors describe the pods that are not ready.
+
+    Finish a replacement of mesh gateways first, because a paused Deployment would never become up to date.
+    """
     for workload in workloads:
+        if workload is GATEWAYS:
+            gateway_replacement.finish_interrupted(context, task, datacenter)
         pending = partial(_get_unready_reason, context, datacenter, workload)
         context.wait(task, datacenter.name, pending, pods={datacenter.name: workload.selector})
         if workload is INJECTOR:
@@ -67,7 +72,7 @@ def restart(context: Context, task: str, datacenter: Datacenter, workload: Workl
 
     Don't restart pods again for the same reason, so that an interrupted run can continue.
     """
-    if workload is GATEWAYS and context.federation.official:
+    if workload is GATEWAYS and gateway_replacement.can_replace(context, datacenter):
         gateway_replacement.replace_pods(context, task, datacenter, reason)
     else:
         change = {"spec": {"template": {"metadata": {"annotations": {RESTART_ANNOTATION: reason}}}}}

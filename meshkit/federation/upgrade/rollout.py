@@ -18,7 +18,7 @@ from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.events import Finished, Note, Progress, Started, TaskFailed
 from meshkit.federation.context import Context
-from meshkit.federation.install import probe_agent, releases, workloads
+from meshkit.federation.install import gateway_replacement, gateway_rollout, probe_agent, releases, workloads
 from meshkit.federation.state import shared_state
 from meshkit.federation.steps import verify
 from meshkit.federation.upgrade.target import complete_upgrade, format_command, get_installed_target
@@ -121,7 +121,10 @@ def _upgrade_datacenter(context: Context, move: DatacenterUpgrade) -> None:
 
 def update_consul(context: Context, task: str, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
     """Upgrade a datacenter's Consul release if it is not up to date, and wait for its servers and gateways."""
-    releases.install(context, task, datacenter, releases.create_consul_spec(context, datacenter, addresses))
+    wanted = releases.create_consul_spec(context, datacenter, addresses)
+    if releases.find_change(context, datacenter, wanted) and gateway_replacement.can_replace(context, datacenter):
+        gateway_rollout.pause(context, datacenter)
+    releases.install(context, task, datacenter, wanted)
     installed = [workload for workload in workloads.get_workloads(context) if workload is not workloads.PROBES]
     workloads.wait_until_ready(context, task, datacenter, *installed)
     context.observe(Progress(task, "", datacenter.name))

@@ -8,6 +8,7 @@ metadata:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
+  nodeSelector: {kubernetes.io/os: linux}
   restartPolicy: Never
   automountServiceAccountToken: false
   securityContext: {{- include "consul.podSecurity" . | nindent 4 }}
