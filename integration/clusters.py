@@ -29,6 +29,9 @@ To run the tests twice at the same time, set other names in MESHKIT_TEST_CLUSTER
 PAIR = (FIRST, SECOND)
 DELAY_S = 0.035
 WAN = ("--delay", "35ms", "--jitter", "0ms", "--loss", "0%", "--mtu", "1500")
+STRICT = (*WAN, "--firewall")
+"""Options of ``lab up`` for the clusters that tests share."""
+
 LONGEST_S = 900.0
 """Timeout of each command that tests run, in seconds."""
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from bystander import watch
-from clusters import PAIR, THIRD, WAN, Lab
+from clusters import PAIR, STRICT, THIRD, Lab
 from federation.mesh import Mesh
 
 
@@ -54,13 +54,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 @pytest.fixture(scope="session")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """Start two clusters with a one-way delay of 35 ms."""
+    """Start two clusters with firewalls and a one-way delay of 35 ms."""
     folder = tmp_path_factory.mktemp("lab")
     made = Lab(PAIR, folder / "kubeconfig", folder / "state")
     for name in (*PAIR, THIRD):
         made.meshkit("lab", "down", name, check=False)
     try:
-        made.meshkit("lab", "up", *PAIR, *WAN)
+        made.meshkit("lab", "up", *PAIR, *STRICT)
         yield made
     finally:  # also after Ctrl-C during the start
         made.meshkit("lab", "down", *PAIR)
@@ -98,7 +98,7 @@ def unfederated(lab: Lab) -> Iterator[Mesh]:
 @pytest.fixture(scope="module")
 def third(lab: Lab) -> Iterator[str]:
     """Start a third cluster and return its name."""
-    lab.meshkit("lab", "up", THIRD, *WAN)
+    lab.meshkit("lab", "up", THIRD, *STRICT)
     yield THIRD
     lab.meshkit("lab", "down", THIRD, check=False)  # a test may have lost it
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import WAN, Lab
+from clusters import STRICT, Lab
 from federation.mesh import Mesh, wait_for
 
 from meshkit.lab import toolchain
@@ -67,7 +67,7 @@ def loss(lab: Lab, third: str, tmp_path_factory: pytest.TempPathFactory) -> Iter
     yield found
     mesh.meshkit("destroy", "--yes", check=False)
     mesh.meshkit("lab", "down", f"{primary}-new", check=False)
-    mesh.meshkit("lab", "up", primary, *WAN)
+    mesh.meshkit("lab", "up", primary, *STRICT)
 
 
 def test_lost_primary_is_recovered_in_new_cluster(loss: Loss, expire_certificate: Callable[[Mesh, str], None]) -> None:
@@ -82,7 +82,7 @@ def test_lost_primary_is_recovered_in_new_cluster(loss: Loss, expire_certificate
         mesh.lab.kubeconfig.write_bytes(kubeconfig)  # clouds keep the context of a deleted cluster
         check_commands_without_primary(loss)
         new = f"{loss.primary}-new"
-        mesh.meshkit("lab", "up", new, *WAN)
+        mesh.meshkit("lab", "up", new, *STRICT)
         passphrase = ("--ca-passphrase-file", str(loss.backup.with_name("passphrase")))
         mesh.meshkit("recover", loss.primary, "--context", new, "--from", str(loss.backup), "--yes", *passphrase)
     assert [result for result in results if result != "passed"] == []

@@ -146,11 +146,13 @@ def _run(names: Sequence[str], port: int) -> list[str]:
     from meshkit.federation.state import lock
     from meshkit.federation.state.state_directory import State
     from meshkit.lab import cluster_registry, lab, wan
+    from meshkit.lab.traffic.settings import SettingsChange
 
     if not any(node.creator == FEDERATION for node in cluster_registry.list_clusters()):
         State(FEDERATION).remove()  # its clusters are gone
     with console.narrator() as observe:
-        lab.up(names, wan.LinkChange(delay_s=DELAY_S, cut=False), observe, creator=FEDERATION)
+        link = wan.LinkChange(delay_s=DELAY_S, cut=False)
+        lab.up(names, link, observe, creator=FEDERATION, traffic=SettingsChange(firewall=True))
         found = desired_state.from_arguments(names, FEDERATION, {}, read_passphrase(None, os.environ))
         with clients.connect(found.federation, found.state, observe, TIMEOUT_S) as opened:
             context = defaults.resolve_defaults(opened)

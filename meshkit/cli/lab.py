@@ -113,8 +113,8 @@ def up(
     clusters can't reach the API server, and UDP between pods works only on port 53. --open-port and --open-api-server
     add rules. --firewall removes the rules that earlier commands added.
 
-    The clusters support load balancers, volumes, jobs, exec, logs and port-forward. They don't enforce NetworkPolicies
-    and have no internet access, so pods can use only images that are on the node.
+    The clusters support load balancers, volumes, jobs, exec, logs and port-forward. They enforce NetworkPolicies.
+    They have no internet access, so pods can use only images that are on the node.
 
     \b
     Examples:

@@ -56,11 +56,16 @@ def containerd(argv: Sequence[str | Path], folder: Path) -> list[str | Path]:
     # The kubelet's namespace shares these mounts, because containerd and the kubelet use each other's mounts.
     steps = [["mount", "--make-rshared", "/"]]
     for path in FOLDERS:
-        source = folder / path.strip("/").replace("/", ".")
+        source = replacement(folder, path)
         source.mkdir(parents=True, exist_ok=True)
         steps.append(["mount", "--bind", str(source), path])
     # "slave": if the user unmounts a disk on the machine, it is also unmounted here and doesn't stay in use.
     return ["unshare", "--mount", "--propagation=slave", *_run_first(steps), *argv]
+
+
+def replacement(folder: Path, path: str) -> Path:
+    """Return the subfolder of ``folder`` that containerd sees in place of one of FOLDERS."""
+    return folder / path.strip("/").replace("/", ".")
 
 
 def kubelet(argv: Sequence[str | Path], containerd_pid: int, folder: Path) -> list[str | Path]:

@@ -7,15 +7,19 @@ access, because the namespace has no default route.
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
+from meshkit.errors import MeshkitError
 from meshkit.lab.command import run
 from meshkit.lab.topology import HOST_ADDRESS, Node
 
 NAMESPACES = Path("/run/netns")
+BRIDGE_SETTINGS = Path("/proc/sys/net/bridge")
 SETTINGS = (
     "net.ipv4.ip_forward=1",
     "net.ipv4.conf.all.route_localnet=1",
+    "net.bridge.bridge-nf-call-iptables=1",  # Services and NetworkPolicies apply to packets between pods
     # Replies to other clusters use the WAN device, even if the request arrived on another one.
     "net.ipv4.conf.all.rp_filter=0",
     "net.ipv4.conf.default.rp_filter=0",
@@ -24,6 +28,7 @@ SETTINGS = (
 
 def up(node: Node) -> None:
     """Create a node's network namespace and its link to this machine, unless both exist."""
+    _load_bridge_filter()
     link = host_interface(node)
     if not exists(node):
         run("ip", "netns", "add", node.namespace)
@@ -64,6 +69,17 @@ def host_interface(node: Node) -> str:
     """Return the name of the network interface that connects this machine to a node."""
     # Linux allows only 15 characters, so a cluster's name may be too long.
     return f"meshkit{node.index}"
+
+
+def _load_bridge_filter() -> None:
+    """Load the kernel module that filters packets between pods, or raise MeshkitError."""
+    if not BRIDGE_SETTINGS.exists() and shutil.which("modprobe"):
+        run("modprobe", "br_netfilter", check=False)
+    if not BRIDGE_SETTINGS.exists():
+        raise MeshkitError(
+            "can't filter packets between pods: the kernel module br_netfilter is not loaded",
+            hint="load the module, on the host if this is a container: modprobe br_netfilter",
+        )
 
 
 def _link_exists(name: str) -> bool:

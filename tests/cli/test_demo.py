@@ -15,6 +15,7 @@ from meshkit.cli.demo import FEDERATION
 from meshkit.federation.state.state_directory import State
 from meshkit.lab import cluster_registry, lab, packages, preflight, toolchain, wan
 from meshkit.lab.topology import Node
+from meshkit.lab.traffic.settings import SettingsChange
 
 Meshkit = Callable[..., Any]
 AKS, EKS = Node("aks", 1, FEDERATION), Node("eks", 2, FEDERATION)
@@ -28,7 +29,10 @@ class FakeLab:
         self.missing: tuple[str, ...] = ()
         self.pages: list[tuple[str, int]] = []
 
-    def up(self, names: Sequence[str], change: wan.LinkChange, _: object, *, creator: str) -> None:
+    def up(
+        self, names: Sequence[str], change: wan.LinkChange, _: object, *, creator: str, traffic: SettingsChange
+    ) -> None:
+        assert traffic == SettingsChange(firewall=True)
         self.links.append(change)
         cluster_registry.allocate(names, creator)
 

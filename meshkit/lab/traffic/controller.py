@@ -14,14 +14,17 @@ from functools import partial
 
 from meshkit.errors import MeshkitError
 from meshkit.kubernetes import Manifest
-from meshkit.lab import watch
+from meshkit.lab import configs, isolation, watch
 from meshkit.lab.topology import Node
-from meshkit.lab.traffic import firewall, nftables, settings
+from meshkit.lab.traffic import firewall, nftables, pods, policies, settings
 from meshkit.lab.traffic.load_balancer import LoadBalancers
 
 RESOURCES = {
     "services": "/api/v1/services",
     "slices": "/apis/discovery.k8s.io/v1/endpointslices",
+    "pods": "/api/v1/pods",
+    "namespaces": "/api/v1/namespaces",
+    "policies": "/apis/networking.k8s.io/v1/networkpolicies",
 }
 POLL_S = 0.1
 """Time between two checks of the files. Changes of objects take effect without this delay."""
@@ -37,6 +40,9 @@ class Controller:
         self._objects: dict[str, Sequence[Manifest]] = {}
         self._changed = threading.Event()
         self._balancers = LoadBalancers()
+        cni = isolation.replacement(configs.runtime_folder(node), "/var/lib/cni")
+        self._sandboxes = pods.Sandboxes(cni / "results")
+        self._addresses: dict[str, str] = {}
         self._settings: settings.Settings | None = None
         self._script = ""
 
@@ -65,7 +71,9 @@ class Controller:
         if len(self._objects) < len(RESOURCES):
             return
         desired = settings.read(settings.desired_file(self._node))
-        if has_changed or desired != self._settings or self._balancers.is_waiting:
+        addresses = self._sandboxes.read()
+        if has_changed or desired != self._settings or addresses != self._addresses or self._balancers.is_waiting:
+            self._addresses = addresses
             script = self._create_script(desired)
             if script != self._script:
                 nftables.load(script)
@@ -77,8 +85,11 @@ class Controller:
 
     def _create_script(self, desired: settings.Settings) -> str:
         objects, delay_s = self._objects, desired.load_balancer_delay_s
+        namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in objects["namespaces"]}
+        cluster = policies.Cluster(objects["policies"], pods.find_pods(objects["pods"], self._addresses), namespaces)
         tables = {
-            "firewall": firewall.create_chains(self._node, desired),
+            "policies": policies.create_chains(self._node, cluster),
+            "firewall": firewall.create_chains(self._node, desired, cluster.pods),
             "load_balancers": self._balancers.update(objects["services"], objects["slices"], delay_s, time.monotonic()),
         }
         return "".join(nftables.format_table(name, chains) for name, chains in tables.items())

@@ -5,9 +5,12 @@ The ports are from the module's node_groups.tf. Private GKE clusters allow only 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from meshkit.lab import api
 from meshkit.lab.topology import Node
 from meshkit.lab.traffic.nftables import Chains, format_set
+from meshkit.lab.traffic.pods import Pod, accept_own_packets
 from meshkit.lab.traffic.settings import Settings
 from meshkit.lab.wan.forwarder import DEVICE
 
@@ -21,7 +24,7 @@ API_SERVER_GROUP = 64_430
 """ID of the Unix group of the API server's process. It tells the API server's packets from the kubelet's."""
 
 
-def create_chains(node: Node, settings: Settings) -> Chains:
+def create_chains(node: Node, settings: Settings, running: Sequence[Pod]) -> Chains:
     """Return the firewall's rules. They drop packets without a response, also those of existing connections."""
     if not settings.firewall:
         return {}
@@ -32,6 +35,6 @@ def create_chains(node: Node, settings: Settings) -> Chains:
     from_api_server = f"meta skgid {API_SERVER_GROUP} tcp sport != {api.PORT}"
     return {
         "output": [f"{from_api_server} ip daddr {{ {pods}, {node.address} }} tcp dport != {tcp} drop"],
-        "forward": [f"ip saddr {pods} ip daddr {pods} udp dport != {udp} {drop}"],
+        "forward": [*accept_own_packets(running), f"ip saddr {pods} ip daddr {pods} udp dport != {udp} {drop}"],
         "input": [] if openings.api_server else [f"iifname {DEVICE} tcp dport {api.PORT} {drop}"],
     }

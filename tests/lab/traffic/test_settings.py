@@ -1,0 +1,43 @@
+"""Test how options of ``lab up`` change a cluster's firewall and load balancers."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from meshkit.errors import UsageError
+from meshkit.lab.traffic import settings
+from meshkit.lab.traffic.settings import CLOSED, Openings, Settings, SettingsChange
+
+OLD = Settings(firewall=True, openings=Openings((8080,), (8301,), api_server=True), load_balancer_delay_s=30)
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        (SettingsChange(), OLD),
+        (SettingsChange(firewall=True), replace(OLD, openings=CLOSED)),
+        (SettingsChange(firewall=False), Settings(load_balancer_delay_s=30)),
+        (SettingsChange(load_balancer_delay_s=0), replace(OLD, load_balancer_delay_s=0)),
+        (SettingsChange(openings=Openings((80,))), replace(OLD, openings=replace(OLD.openings, tcp_ports=(80, 8080)))),
+    ],
+)
+def test_change_keeps_other_settings(change: SettingsChange, expected: Settings) -> None:
+    change.check("aks", OLD)
+    assert change.applied(OLD) == expected
+
+
+@pytest.mark.parametrize(("firewall", "old"), [(None, Settings()), (False, OLD)])
+def test_rule_without_firewall_is_refused(*, firewall: bool | None, old: Settings) -> None:
+    with pytest.raises(UsageError, match="the firewall is off") as raised:
+        SettingsChange(firewall, Openings((8080,), api_server=True)).check("aks", old)
+    assert raised.value.hint.endswith("meshkit lab up aks --firewall --open-port 8080/tcp --open-api-server")
+
+
+def test_cluster_without_file_has_defaults(tmp_path: Path) -> None:
+    file = tmp_path / "traffic.json"
+    assert settings.read(file) == Settings()
+    settings.write(file, OLD)
+    assert settings.read(file) == OLD
