@@ -42,7 +42,7 @@ def _values(chart: str) -> dict[str, Any]:
 def _value_keys(values: dict[str, Any], above: str = "") -> Iterator[str]:
     for key, value in values.items():
         yield f"{above}{key}"
-        if isinstance(value, dict) and key not in {"requests", "limits", "labels"}:
+        if isinstance(value, dict) and key not in {"requests", "limits", "labels", "nodeSelector"}:
             yield from _value_keys(value, f"{above}{key}.")
 
 
