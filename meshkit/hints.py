@@ -15,10 +15,10 @@ FEDERATION_COMMANDS = (
 )
 """Patterns for the commands that select a federation with --federation. Subcommands precede their groups."""
 
-_START = r"(?:^|(?<=[:;] )|(?<=\bwith )|(?<=\b[Rr]un )|(?<=\bthen )|(?<=\band ))"
+_START = r"(?:^|(?<=[:;&] )|(?<=\bwith )|(?<=\b[Rr]un )|(?<=\bthen )|(?<=\band ))"
 _MESHKIT = re.compile(
     rf"{_START}meshkit (?P<name>{'|'.join(FEDERATION_COMMANDS)}|discover|restore|recover)(?![-\w])"
-    r"(?=(?P<rest>.*?)(?:[,.;:] |$))",
+    r"(?=(?P<rest>.*?)(?:[,.;:&] |$))",
     re.MULTILINE,
 )
 _CLIENT = re.compile(r"\b(?:kubectl(?= --context | config )|helm(?= --kube-context ))")

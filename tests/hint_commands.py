@@ -16,11 +16,11 @@ VALUE, QUOTED = "_value_", "_quoted_"
 """What stands in a text for a value that only a run knows, and for such a value from ``shlex``."""
 
 START = re.compile(
-    r"(?:^ *|(?<=[:;] )|(?<=[(`])|\b(?:with|[Rr]un|then|and|or|see|start) )"
+    r"(?:^ *|(?<=[:;&] )|(?<=[(`])|\b(?:with|[Rr]un|then|and|or|see|start) )"
     r"(?=meshkit \S|kubectl (?:-|[a-z]+ [-a-z])(?!or )|helm (?:-|(?:pull|test|upgrade|rollback|uninstall) ))",
     re.MULTILINE,
 )
-WORDS = re.compile(r"""(?:'[^'\n]*'|(?![,.;:](?:\s|$)|[)`\n]| +#).)*""")
+WORDS = re.compile(r"""(?:'[^'\n]*'|(?![,.;:](?:\s|$)|[)`\n]| +#| && ).)*""")
 PROSE = re.compile(
     r" (?:to|on|or|and|with|whether|if|again|first|instead|did|can't|was|runs|removes|created|creates)(?: .*|$)"
 )
@@ -28,7 +28,10 @@ PROSE = re.compile(
 
 
 def find_commands(text: str) -> list[str]:
-    """Return the commands of meshkit, kubectl and helm in a text, with their pipes and redirections."""
+    """Return the commands of meshkit, kubectl and helm in a text, with their pipes and redirections.
+
+    Commands that ``&&`` joins are separate commands.
+    """
     found = []
     for start in START.finditer(text):
         words = WORDS.match(text, start.end())

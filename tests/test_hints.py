@@ -17,6 +17,7 @@ from meshkit import hints
         ),
         ("next: meshkit status; meshkit dns enable", "next: meshkit status @; meshkit dns enable @"),
         ("ask: meshkit consul --datacenter eks -- members", "ask: meshkit consul @ --datacenter eks -- members"),
+        ("repair it: true && meshkit federate", "repair it: true && meshkit federate @"),
         ("run meshkit failover delete web", "run meshkit failover delete @ web"),
         ("replace it: meshkit probe schedule -f p.yaml", "replace it: meshkit probe schedule @ -f p.yaml"),
         ("then run: meshkit federate -f mesh.yaml", None),

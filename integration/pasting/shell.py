@@ -20,6 +20,9 @@ from meshkit.lab import toolchain
 KUBECTL = r"kubectl( --kubeconfig \S+)? --context \S+( -n \S+)?"
 MESHKIT = r"meshkit( --kubeconfig \S+)?"
 CONSUL = rf"{MESHKIT} consul( --\w+ \S+)* --"
+REPORT = rf"{MESHKIT} (status|check|certificates|trace|probe matrix|dns status)\b.*"
+"""Commands whose exit code describes the federation. They work if they print their report."""
+
 RUNS = (
     (rf"{KUBECTL} (get|describe|logs|auth can-i) .*", [r"\g<0>"]),
     (rf"{KUBECTL} (scale|label|annotate|patch|delete) .*", [r"\g<0> --dry-run=server"]),
@@ -32,7 +35,8 @@ RUNS = (
             r"\g<start> patch \g<object> -p {} --dry-run=server",
         ],
     ),
-    (rf"{MESHKIT} (status|check|certificates|trace|explain|probe matrix|dns status|allow)\b.*", [r"\g<0>"]),
+    (REPORT, [r"\g<0>"]),
+    (rf"{MESHKIT} (explain .*|allow .*|intentions( --federation \S+)?)", [r"\g<0>"]),
     (rf"{MESHKIT} .* --dry-run", [r"\g<0>"]),
     (rf"{MESHKIT} (federate|upgrade|rotate|failover|dns enable)\b.*", [r"\g<0> --dry-run"]),
     (rf"{CONSUL} (config (read|list)|acl (policy|role) (read|list)|catalog|members|intention check)\b.*", [r"\g<0>"]),
@@ -67,7 +71,8 @@ def find_problem(lab: Lab, context: Context, command: str) -> str:
     if found := re.search(r"(?<![-\w./])[A-Z][A-Z_]+\b", command):
         return f"has the placeholder {found[0]}"
     runs = [[found.expand(run) for run in runs] for pattern, runs in RUNS if (found := re.fullmatch(pattern, command))]
-    if not runs:
+    # With a second command, --dry-run would not apply to the first one.
+    if not runs or re.search(r"[;&`#]|\$\(| \| (?!grep )", command) or ("|" in command and runs[0] != [command]):
         return "has no pattern in RUNS, so the test can't run it safely"
     with _prepare(lab, context, command):
         results = [paste(lab, run) for run in runs[0]]
@@ -77,8 +82,9 @@ def find_problem(lab: Lab, context: Context, command: str) -> str:
         output = done.stdout + done.stderr
         if any(token.reveal() in output for token in secrets.tokens.values()):
             return "prints a token"
-        # kubectl succeeds if a selector matches nothing
-        if done.returncode or (" -l " in command and "No resources found" in output):
+        has_report = re.fullmatch(REPORT, command) and done.stdout and "meshkit: error" not in done.stderr
+        selects_nothing = " -l " in command and "No resources found" in output  # kubectl's exit code is 0
+        if (done.returncode and not has_report) or selects_nothing:
             return f"fails: {output[-1000:]}"
     return ""
 
@@ -99,7 +105,7 @@ def _ensure_entry(context: Context, kind: str, name: str) -> Iterator[None]:
     """Create an entry without effect if there is none. The cause of a real trace implies that the entry exists."""
 
     def exists(datacenter: str) -> bool:
-        return any(entry["Name"] == name for entry in context.consul(datacenter).config_entries(kind))
+        return any(entry.get("Name", kind) == name for entry in context.consul(datacenter).config_entries(kind))
 
     primary = context.federation.primary.name
     is_new = not exists(primary)
