@@ -14,6 +14,7 @@ from meshkit.trace.cause import Cause, Detection
 from meshkit.trace.evidence import Evidence
 from meshkit.trace.hops import Hop
 from meshkit.trace.proxy import Proxy
+from meshkit.trace.settings import CONNECT_TIMEOUT
 
 MAX_BODY_LENGTH = 160
 USUAL_FILTERS = ("router", "rbac", "grpc_stats", "grpc_http1_bridge", "header_to_metadata")
@@ -79,7 +80,7 @@ def _find_reason(evidence: Evidence, proxy: Proxy, hop: Hop) -> Reason:
     """Return the reason in the response's body, or else in counters that other requests rarely increase."""
     body = evidence.request.body if evidence.request else ""
     for timeout in (*timeouts.list_request_timeouts(evidence), *timeouts.list_connect_timeouts(evidence)):
-        if timeout.hop == hop and (timeout.name != timeouts.CONNECT_TIMEOUT or "timeout" in body):
+        if timeout.hop == hop and (timeout.name != CONNECT_TIMEOUT or "timeout" in body):
             return Reason("upstream_failed", f"the next hop did not respond within the {timeout}", ())
     listener = responder.find_listener(evidence, hop)
     used = (
