@@ -42,7 +42,7 @@ def world(federated: Mesh) -> Iterator[World]:
             if not made.is_whole():
                 made.renew_servers()
             yield made
-            for each in (frontend, backend):
+            for each in (made.source, made.destination):
                 workload.stop(lab, context, each)
             lab.meshkit("intentions", "delete", "frontend", "backend")
 

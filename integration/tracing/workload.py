@@ -188,9 +188,9 @@ def delete_token(context: Context, workload: Workload) -> None:
     wait_until(lambda: not any(each.token(workload.token) for each in servers), STARTED_S, "a deleted token")
 
 
-def start(lab: Lab, context: Context, workload: Workload) -> Workload:
+def start(lab: Lab, context: Context, workload: Workload, **token_fields: Any) -> Workload:
     """Start the workload, wait until its sidecar is ready, and return it with its address."""
-    write_token(context, workload)
+    write_token(context, workload, **token_fields)
     token = base64.b64encode(workload.token.encode()).decode()
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": TOKEN_SECRET}, "data": {"value": token}}
     where = ("-n", NAMESPACE)

@@ -94,6 +94,15 @@ class World:
         """Return the client of the primary datacenter's Consul servers."""
         return self.consul(self.context.federation.primary.name)
 
+    def restart(self, placed: Workload, **token_fields: Any) -> Workload:
+        """Return a new pod of a workload with a new token.
+
+        Consul can't use a deleted token's secret again for some time ("item is marked for eviction").
+        """
+        workload.stop(self.lab, self.context, placed)
+        fresh = Workload(placed.datacenter, placed.name, placed.upstreams)
+        return workload.start(self.lab, self.context, fresh, **token_fields)
+
     def refresh(self) -> None:
         """Change and restore both sidecars' registrations, because Consul applies new rights only after a change."""
         for placed in (self.source, self.destination):

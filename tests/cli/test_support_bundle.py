@@ -166,6 +166,23 @@ def test_envoy_configuration_contains_no_tokens(federated: Meshkit, world: FakeF
     assert f"missing: envoy/eks/{pod}" in result.err
 
 
+def test_native_sidecar_is_included(federated: Meshkit, world: FakeFederation) -> None:
+    cluster = world.clusters["aks"]
+    spec = {
+        "containers": [{"name": "app"}],
+        "initContainers": [{"name": "consul-dataplane", "restartPolicy": "Always"}],
+    }
+    status = {"phase": "Running", "initContainerStatuses": [{"name": "consul-dataplane", "restartCount": 1}]}
+    cluster.put({"kind": "Pod", "metadata": {"name": "web", "namespace": "consul"}, "spec": spec, "status": status})
+    cluster.loopback.admin["web"] = dict.fromkeys(clusters.FILES.values(), "{}")
+    cluster.pod_logs["web", "consul-dataplane before"] = "panic: then\n"
+
+    files = read_archive(federated("support-bundle"))
+
+    assert "envoy/aks/web/config_dump.json" in files
+    assert "panic: then" in files["clusters/aks/logs/web/consul-dataplane.previous.log"]
+
+
 def test_index_starts_with_issues(federated: Meshkit, world: FakeFederation) -> None:
     world.clusters["eks"].faults.unreachable = True
     files = read_archive(federated("support-bundle"))

@@ -29,6 +29,7 @@ from fakes.evidence import FAR, healthy
 from meshkit.trace import listeners, settings
 from meshkit.trace.cause import Finding
 from meshkit.trace.diagnosis import diagnose
+from meshkit.trace.evidence import Measurement
 from meshkit.trace.token_check import DNS
 
 CUT = both(changes.cut(source=None, destination=None), changes.measurements(END_TO_END=seen.TIMEOUT))
@@ -109,6 +110,19 @@ def test_slow_service_is_the_cause_of_a_long_timeout() -> None:
 
     assert found.code == "service_slow"
     assert found.text.endswith("route timeout of 2 s, set by local_request_timeout_ms in proxy-defaults global")
+
+
+def test_local_connect_timeout_that_ends_handshakes_is_not_a_firewall() -> None:
+    cluster = replace(seen.cluster("local_app", "127.0.0.1", 8080), connect_timeout_s=0.1)
+    counters = {f"{APP}upstream_cx_{name}": 1 for name in ("total", "connect_fail", "connect_timeout")}
+    found = find_cause(
+        entries({"service-defaults": {"backend": {"LocalConnectTimeoutMs": 100}}}),
+        changes.envoy("destination sidecar", clusters={"local_app": cluster}, counters=counters),
+        changes.measurements(AT_REMOTE_GATEWAY=Measurement("closed", failed=1)),
+    )
+
+    assert found.code == "connect_timeout_short"
+    assert "100 ms, set by LocalConnectTimeoutMs in service-defaults backend" in found.text
 
 
 def test_idle_timeout_of_other_request_is_ignored() -> None:

@@ -69,23 +69,18 @@ def source_token_reads_no_nodes(world: World) -> Iterator[None]:
 
 @breakage("token_lacks_right", "source sidecar", words=("local token", "anonymous"))
 def source_token_is_local(world: World) -> Iterator[None]:
-    source = world.source
-    workload.delete_token(world.context, source)
-    workload.write_token(world.context, source, Local=True, ServiceIdentities=[{"ServiceName": source.name}])
-    world.refresh()
-    world.fails()
+    world.source = world.restart(world.source, Local=True, ServiceIdentities=[{"ServiceName": world.source.name}])
     yield
-    workload.delete_token(world.context, source)
-    workload.write_token(world.context, source)
-    world.refresh()
+    world.source = world.restart(world.source)
 
 
 @breakage("token_lacks_right", "destination sidecar", "any", words=("service:write on backend",))
 def destination_token_only_reads(world: World) -> Iterator[None]:
     with _policy(world, f"{READ_SERVICES}\n{READ_NODES}") as policies:
-        with _token(world, world.destination, Policies=policies):
-            yield
-        world.wait_for(lambda: world.streams(world.destination), "its stream")
+        workload.write_token(world.context, world.destination, Policies=policies)
+        world.refresh()
+        yield
+        world.destination = world.restart(world.destination)
 
 
 @breakage("proxy_token_unknown", "destination sidecar", "degraded", words=("backend-sidecar-proxy",))
@@ -94,8 +89,7 @@ def destination_token_deleted(world: World) -> Iterator[None]:
     world.refresh()
     world.wait_for(lambda: not world.streams(world.destination), "the end of its stream")
     yield
-    workload.write_token(world.context, world.destination)
-    world.wait_for(lambda: world.streams(world.destination), "its stream")
+    world.destination = world.restart(world.destination)
 
 
 @breakage("token_lacks_right", "destination gateway", words=("meshkit: mesh-gateway", "node:read on backend-node"))
@@ -121,7 +115,7 @@ def replication_token_cannot_read_the_service(world: World) -> Iterator[None]:
     """Hide the destination's entries from replication, so that the secondary datacenter deletes its copies."""
     there = world.destination.name
     with _own_policy(world, "meshkit-replication", f'service "{there}" {{ policy = "deny" }}'):
-        world.config("service-defaults", there, Protocol="http")
+        world.config("service-defaults", there, Protocol="grpc")
         world.fails()
         yield
     world.no_config("service-defaults", there)

@@ -189,6 +189,9 @@ def _is_handshake_blocked(evidence: Evidence) -> bool:
     local = evidence.measurements.get(measurement_keys.AT_OWN_GATEWAY)
     if not (forward and forward.ok and not _has_loss(forward) and remote and local and local.ok):
         return False
+    sidecar = evidence.destination.sidecar
+    if remote.reason != "timeout_tls" and sidecar and sidecar.growth("cluster.local_app.", "upstream_cx_connect_fail"):
+        return False  # the sidecar closes connections that it can't forward, before a distant handshake ends
     is_known = not evidence.find_error("destination gateway") and not components.has_unresponsive_replica(evidence)
     return remote.reason in HANDSHAKE_BLOCKED and is_known
 
