@@ -38,11 +38,18 @@ def test_render_uses_existing_federation(meshkit: Meshkit, world: FakeFederation
 
 @pytest.mark.usefixtures("world")
 def test_render_applies_gateway_options(meshkit: Meshkit) -> None:
-    result = meshkit("render", *LIGHT, "--gateway-source-range", "203.0.113.0/24", "--internal-gateways")
+    result = meshkit("render", *LIGHT, "--gateway-source-range", "203.0.113.0/24")
     assert result.code == 0, result.err
     services = [found for found in yaml.safe_load_all(result.out) if found.get("kind") == "Service"]
     ranges = [found["spec"].get("loadBalancerSourceRanges") for found in services]
     assert ranges.count(["203.0.113.0/24"]) == len(LIGHT[:2]), services
+
+
+@pytest.mark.usefixtures("world")
+def test_render_refuses_internal_gateway_that_could_be_public(meshkit: Meshkit) -> None:
+    result = meshkit("render", *LIGHT, "--internal-gateways")
+    assert (result.code, result.out) == (1, "")
+    assert "aks: meshkit can't create internal load balancers on meshkit lab" in result.err
 
 
 @pytest.mark.usefixtures("world")
