@@ -209,6 +209,7 @@ def test_pods_use_users_values(world: FakeFederation) -> None:
         "connectInject": {"nodeSelector": "pool: system", "affinity": "nodeAffinity: {a: b}\npodAffinity: {c: d}"},
     }
     change(world, "aks", values=values)
+    world.clusters["aks"].patch(Ref("Node", "aks-node"), {"metadata": {"labels": {"pool": "system"}}})
     world.federation = replace(world.federation, image_registry="mirror.example")
     run(world)
     listener, client = (get_pod(world, "aks", job) for job in (LISTENER, CLIENT))
