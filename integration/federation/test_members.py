@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 from bystander import watch
-from clusters import WAN
+from clusters import STRICT
 from federation.mesh import Mesh, wait_for, writes
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
@@ -27,7 +27,7 @@ def joined(federated: Mesh, third: str) -> Iterator[Mesh]:
 @pytest.fixture
 def member(joined: Mesh, third: str) -> str:
     """Return the third datacenter's name. If an earlier test removed the datacenter, add it again."""
-    joined.meshkit("lab", "up", third, *WAN)
+    joined.meshkit("lab", "up", third, *STRICT)
     if third not in datacenters(joined):
         joined.meshkit("federate", joined.names[0], third)
     return third
