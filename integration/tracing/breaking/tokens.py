@@ -115,7 +115,22 @@ def replication_token_cannot_read_the_service(world: World) -> Iterator[None]:
     """Hide the destination's entries from replication, so that the secondary datacenter deletes its copies."""
     there = world.destination.name
     with _own_policy(world, "meshkit-replication", f'service "{there}" {{ policy = "deny" }}'):
+        _replicate_again(world)
         world.config("service-defaults", there, Protocol="grpc")
         world.fails()
         yield
-    world.no_config("service-defaults", there)
+        world.no_config("service-defaults", there)
+    _replicate_again(world)
+
+
+def _replicate_again(world: World) -> None:
+    """End the secondary's blocking query for config entries, which keeps the rights that the token had at its start."""
+    secondary = world.consul(world.context.federation.secondaries[0].name)
+
+    def has_marker() -> bool:
+        return any(entry["Name"] == "marker" for entry in secondary.config_entries("service-defaults"))
+
+    world.config("service-defaults", "marker")
+    world.wait_for(has_marker, "a replicated entry")
+    world.no_config("service-defaults", "marker")
+    world.wait_for(lambda: not has_marker(), "a replicated deletion")
