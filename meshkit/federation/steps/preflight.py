@@ -54,7 +54,8 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
             problems.append(found)
     problems += find_problems(seen, context.state, [dc.name for dc in context.federation.datacenters])
     problems += cluster_requirements.find_problems(context.federation, seen)
-    problems += webhook.check_versions(context, {name: facts.version for name, facts in seen.items()})
+    supported = {name: facts.version for name, facts in seen.items() if not any(_check_version(facts))}
+    problems += webhook.check_versions(context, supported)
     identity = context.state.identity()
     upgrades = list(
         chart_changes.find_chart_changes(context.federation, identity.federation if identity else None, seen)
