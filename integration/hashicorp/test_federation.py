@@ -24,6 +24,7 @@ from federation.mesh import SERVER, Mesh
 from hashicorp import apps
 from hashicorp.byhand import MAX_RATIO
 from hashicorp.pair import DATACENTERS, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
+from pasting import catalog
 
 from meshkit.consul.names import TOKENS
 
@@ -214,6 +215,11 @@ def test_rotation_replaces_all_shared_tokens(official: Official) -> None:
     wait_for(lambda: not old & shared(), "the old tokens to be deleted")
     assert official.failed_checks() == []
     assert apps.reaches(official)
+
+
+@pytest.mark.usefixtures("federated")
+def test_commands_of_all_causes_and_checks_work(official: Official) -> None:
+    assert not catalog.find_problems(official)
 
 
 @pytest.mark.usefixtures("federated")

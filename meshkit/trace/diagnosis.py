@@ -80,7 +80,9 @@ def _find_root_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding
     cause = _select_cause(evidence, findings)
     if cause is None or not config_entries.explains(evidence, cause):
         return cause
-    return next((each for each in findings if (each.code, each.severity) == (config_entries.CODE, "suspected")), cause)
+    return next(
+        (each for each in findings if (each.code, each.severity) == (config_entries.DIFFERS, "suspected")), cause
+    )
 
 
 def _select_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:

@@ -280,4 +280,5 @@ def test_unreachable_primary_does_not_block_renewal(meshkit: Meshkit, world: Fak
     assert "aks: can't connect to the API server" in result.err
     world.clusters["aks"].faults.unreachable = False
     planned = json.loads(meshkit("federate", "--dry-run", "--output", "json").out)
-    assert [change["datacenter"] for change in planned["steps"][0]["changes"]] == ["aks"]
+    (renewal,) = (step for step in planned["steps"] if step["name"] == "certificates")
+    assert [change["datacenter"] for change in renewal["changes"]] == ["aks"]

@@ -9,7 +9,7 @@ from meshkit.trace import measurement_keys, settings
 from meshkit.trace.cause import Cause, Detection, Finding
 from meshkit.trace.evidence import Evidence
 
-CODE = "config_differs"
+DIFFERS = "config_differs"
 MISMATCHES = frozenset({"protocol_mismatch", "tls_differs", "sni_unknown", "gateway_unknown_service"})
 """Causes that can result from different entries at the two ends of a path."""
 
@@ -52,7 +52,7 @@ def _detect_difference(evidence: Evidence) -> Iterator[Detection]:
 
 CAUSES = (
     Cause(
-        CODE,
+        DIFFERS,
         "lookup",
         "a config entry of the path differs between the datacenters",
         "the Envoys at the two ends use different protocols, routes or settings, or ignore a change",

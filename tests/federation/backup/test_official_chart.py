@@ -183,8 +183,8 @@ def test_restore_resets_resources_of_meshkit(official: FakeFederation, backup: B
     service_intentions.write(official.context(), Intention("web", "db", "allow"))
     # The real controller compares unchanged resources with Consul only when it starts, which is after the Job.
     controllers = official.clusters["aks"].controllers
-    (look,) = controllers
-    controllers[:] = [lambda: look() if jobs else None]
+    look = controllers.pop()
+    controllers.append(lambda: look() if jobs else None)
     restore(official, backup)
     assert can_connect(official)
     assert not can_connect(official, "web", "db")
