@@ -63,7 +63,7 @@ class Bystander:
         wait_until(has_succeeded, LONGEST_S / 10, f"successes of the bystander in {self.context}", poll_s=0.5)
 
     def _create_pod(self) -> dict[str, Any]:
-        command = ["python3", "-u", "-c", PROGRAM.read_text(), f"web.{self.neighbor}.svc.cluster.local", str(PORT)]
+        command = ["python3", "-u", "-c", PROGRAM.read_text(), f"web.{self.neighbor}.svc.cluster.local.", str(PORT)]
         resolver = {"options": [{"name": "attempts", "value": "1"}, {"name": "timeout", "value": "30"}]}
         return pod(NAME, "", container={"image": self.image, "command": command}, dnsConfig=resolver)
 

@@ -9,24 +9,27 @@ import ssl
 import sys
 import threading
 import time
-import urllib.request
 from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-PAUSE_S, TIMEOUT_S = 0.5, 30
+PAUSE_S, TIMEOUT_S = 1, 30
 HOST, PORT = sys.argv[1:]
 TLS = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+API = HTTPSConnection("kubernetes.default.svc", timeout=TIMEOUT_S, context=TLS)
 
 
 def create_pod() -> None:
     """Create a pod and delete it. A scheduling gate keeps it from starting, because webhooks act before that."""
-    pods = f"https://kubernetes.default.svc/api/v1/namespaces/{(ACCOUNT / 'namespace').read_text()}/pods"
+    pods = f"/api/v1/namespaces/{(ACCOUNT / 'namespace').read_text()}/pods"
     headers = {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}", "Content-Type": "application/json"}
     spec = {"containers": [{"name": "main", "image": "unused"}], "schedulingGates": [{"name": "unused"}]}
-    body = json.dumps({"metadata": {"generateName": "new-"}, "spec": spec}).encode()
-    name = json.loads(_send(urllib.request.Request(pods, body, headers)))["metadata"]["name"]
-    _send(urllib.request.Request(f"{pods}/{name}", headers=headers, method="DELETE"))  # noqa: S310 - HTTPS
+    API.request("POST", pods, json.dumps({"metadata": {"generateName": "new-"}, "spec": spec}), headers)
+    name = json.loads(_read(API))["metadata"]["name"]
+    API.request("DELETE", f"{pods}/{name}", headers=headers)
+    _read(API)
 
 
 def resolve_name() -> None:
@@ -35,13 +38,17 @@ def resolve_name() -> None:
 
 
 def call_service() -> None:
-    """Send a request to the Service."""
-    assert _send(urllib.request.Request(f"http://{HOST}:{PORT}/")) == b"hello\n"
+    """Send a request to the Service over a new connection."""
+    with closing(HTTPConnection(HOST, int(PORT), timeout=TIMEOUT_S)) as connection:
+        connection.request("GET", "/")
+        assert _read(connection) == b"hello\n"
 
 
-def _send(request: urllib.request.Request) -> bytes:
-    with urllib.request.urlopen(request, timeout=TIMEOUT_S, context=TLS) as response:  # noqa: S310 - HTTP or HTTPS
-        return bytes(response.read())
+def _read(connection: HTTPConnection) -> bytes:
+    response = connection.getresponse()
+    body = response.read()
+    assert response.status in (200, 201), body
+    return body
 
 
 def _repeat(attempt: Callable[[], None]) -> None:
@@ -50,7 +57,7 @@ def _repeat(attempt: Callable[[], None]) -> None:
             attempt()
             result = "ok"
         except Exception as error:  # noqa: BLE001 - each kind of failure counts
-            result = f"failed at {time.strftime('%X')}: {error!r} {getattr(error, 'read', bytes)()!r}"
+            result = f"failed at {time.strftime('%X')}: {error!r}"
         sys.stdout.write(f"{attempt.__name__} {result}\n")
         time.sleep(PAUSE_S)
 

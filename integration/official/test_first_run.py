@@ -18,10 +18,10 @@ from bystander import can_create, watch
 from clusters import Lab
 from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
-from hashicorp.pair import FIREWALL
 
 from meshkit.consul import pod_webhook
 from meshkit.consul.names import INJECTOR
+from meshkit.federation.preflight import network
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -31,14 +31,14 @@ KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul", "[
 
 
 @pytest.fixture
-def federate(unfederated: Mesh, tmp_path: Path) -> Iterator[tuple[str, ...]]:
+def federate(unfederated: Mesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[str, ...]]:
     """Return the arguments of a ``meshkit federate`` that can't pull the injector's image."""
     values = {"global": {"imageK8S": "registry.invalid/missing:1"}}
     datacenters = {name: {"context": name, "values": values} for name in unfederated.names}
     file = tmp_path / "mesh.yaml"
     file.write_text(yaml.safe_dump(CHART.chart_keys | {"datacenters": datacenters}))
-    with unfederated.lab.switched(*FIREWALL):
-        yield ("federate", "-f", str(file))
+    monkeypatch.setenv(network.SKIP, "1")  # each run would repeat it, and test_network_test.py covers it
+    yield ("federate", "-f", str(file))
     unfederated.destroy()
 
 

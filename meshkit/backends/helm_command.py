@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import subprocess
 import threading
 from collections.abc import Iterator
 from contextvars import ContextVar
@@ -67,8 +68,11 @@ class HelmCommand(Command):  # type: ignore[misc]  # the library has no types
             stderr=asyncio.subprocess.PIPE,
             start_new_session=True,
         )
+        deadline_s, stop = _limits.get() or (DEADLINE_S, None)
         try:
-            stdout, stderr = await _communicate(process, input)
+            # A command that can be stopped waits for hooks. Left alone, it would create Jobs during later runs.
+            with _stop_with_meshkit(process.pid) if stop else contextlib.nullcontext():
+                stdout, stderr = await _communicate(process, input, deadline_s, stop)
         except BaseException:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
@@ -82,8 +86,21 @@ class HelmCommand(Command):  # type: ignore[misc]  # the library has no types
         return stdout
 
 
-async def _communicate(process: asyncio.subprocess.Process, stdin: bytes | None) -> tuple[bytes, bytes]:
-    deadline_s, stop = _limits.get() or (DEADLINE_S, None)
+@contextlib.contextmanager
+def _stop_with_meshkit(group: int) -> Iterator[None]:
+    """Send SIGTERM to a process group if meshkit is killed in this ``with`` block, which closes the watcher's stdin."""
+    command = ["sh", "-c", f"read -r _ || kill -s TERM -- -{group}"]
+    null = subprocess.DEVNULL
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=null, stderr=null, start_new_session=True) as watcher:
+        try:
+            yield
+        finally:
+            watcher.kill()
+
+
+async def _communicate(
+    process: asyncio.subprocess.Process, stdin: bytes | None, deadline_s: float, stop: threading.Event | None
+) -> tuple[bytes, bytes]:
     output = asyncio.ensure_future(process.communicate(stdin))
     end = asyncio.get_running_loop().time() + deadline_s
     while not output.done() and (left := end - asyncio.get_running_loop().time()) > 0:

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import hashlib
+import os
+import select
 import stat
+import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -63,6 +67,24 @@ def test_refusal_of_aks_safeguards_has_hint(tmp_path: Path) -> None:
     with pytest.raises(MeshkitError, match="same selector") as caught:
         helm(tmp_path, body).install("consul", "mesh", tmp_path, {}, "")
     assert "--excluded-ns mesh" in caught.value.hint
+
+
+def test_helm_that_waits_for_hooks_ends_when_meshkit_is_killed(tmp_path: Path) -> None:
+    """The pipe has no writer anymore after helm has ended."""
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    executable = script(tmp_path, f"exec 3>{pipe}; read -r values; echo started >&3; exec sleep 600")
+    program = f"""
+import asyncio, threading
+from meshkit.backends.helm_command import HelmCommand, limits
+with limits(600, threading.Event()):
+    asyncio.run(HelmCommand("aks", {executable!r}, None).run(["upgrade"], b"values"))
+"""
+    with subprocess.Popen([sys.executable, "-c", program]) as meshkit, pipe.open() as output:
+        assert output.readline() == "started\n"
+        meshkit.kill()
+        assert select.select([output], [], [], 60)[0]
+        assert output.read() == ""
 
 
 def test_missing_release_is_none(tmp_path: Path) -> None:

@@ -92,14 +92,15 @@ def _find_unfinished(context: Context, datacenter: Datacenter, logs: dict[str, l
 def _delete_leftovers(context: Context, task: str, datacenter: Datacenter) -> None:
     """Delete the Jobs of an earlier install, and the controller's Lease if the injector doesn't exist."""
     kube, namespace = context.kube[datacenter.name], datacenter.namespace
-    for job in kube.list("Job", namespace, selector=CONSUL_OBJECTS):
-        kube.delete(Ref("Job", job["metadata"]["name"], namespace))
     if kube.get(Ref("Deployment", INJECTOR, namespace)) is None:
         kube.delete(Ref("Lease", CONTROLLER_LOCK, namespace))
-    context.wait(task, datacenter.name, lambda: _list_jobs(kube, namespace))
+    context.wait(task, datacenter.name, lambda: _delete_jobs(kube, namespace))
 
 
-def _list_jobs(kube: Kube, namespace: str) -> str:
+def _delete_jobs(kube: Kube, namespace: str) -> str:
+    """Delete the chart's Jobs, also those that an earlier helm has just created. Return what is missing."""
+    for job in kube.list("Job", namespace, selector=CONSUL_OBJECTS):
+        kube.delete(Ref("Job", job["metadata"]["name"], namespace))
     left = [job["metadata"]["name"] for job in kube.list("Job", namespace, selector=CONSUL_OBJECTS)]
     return f"Jobs of an earlier install not deleted yet: {', '.join(left)}" if left else ""
 
