@@ -5,6 +5,7 @@ Tokens are created in the primary datacenter and replicated to the secondary dat
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -109,3 +110,12 @@ def find_replication_problem(status: Mapping[str, Any]) -> str:
     if not status.get("ReplicatedTokenIndex"):
         return "ACL tokens have not been replicated yet"
     return ""
+
+
+def parse_login(token: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the metadata at the end of a login token's description, such as ``{"pod":"shop/web"}``, or nothing."""
+    _, brace, rest = str(token.get("Description", "")).partition("{")
+    try:
+        return dict(json.loads(brace + rest)) if token.get("AuthMethod") else {}
+    except ValueError:
+        return {}

@@ -15,9 +15,18 @@ from __future__ import annotations
 from contextlib import suppress
 
 from meshkit.backends.base import Manifest, Permission, Ref
-from meshkit.consul.names import ENDPOINTS_CONTROLLER, GATEWAY, GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.consul import acl
+from meshkit.consul.names import (
+    CONSUL_OBJECTS,
+    ENDPOINTS_CONTROLLER,
+    GATEWAY,
+    GATEWAY_SELECTOR,
+    LOCAL_AUTH_METHOD,
+    SERVER_SELECTOR,
+    auth_method,
+)
 from meshkit.consul.values import merge
-from meshkit.errors import NotFoundError
+from meshkit.errors import NotFoundError, UnreachableError
 from meshkit.federation.context import Context
 from meshkit.federation.install import gateway_rollout
 from meshkit.federation.install.load_balancer import Handover
@@ -49,6 +58,7 @@ def replace_pods(context: Context, task: str, datacenter: Datacenter, reason: st
     for pod in _list_pods(context, datacenter, GATEWAY_SELECTOR):
         _detach(context, datacenter, pod)
         _drain(context, task, datacenter, pod)
+    _delete_unused_tokens(context, datacenter)
     kube.patch(ref, {"metadata": {"annotations": {REPLACED_ANNOTATION: reason}}})
 
 
@@ -73,6 +83,26 @@ def finish_interrupted(context: Context, task: str, datacenter: Datacenter) -> N
     for pod in _list_unmanaged_pods(context, datacenter):
         # The old pod is gone, so the controller deletes this pod's entry and token. The label wouldn't restore them.
         kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
+    _delete_unused_tokens(context, datacenter)
+
+
+def _delete_unused_tokens(context: Context, datacenter: Datacenter) -> None:
+    """Delete the tokens of the official chart's gateway pods that are gone, unless Consul is unreachable.
+
+    Pods don't log out if they are deleted while they start, and their tokens never expire.
+    """
+    if not context.federation.official:
+        return
+    method = LOCAL_AUTH_METHOD if datacenter.primary else auth_method(datacenter.name)
+    with suppress(UnreachableError):
+        consul = context.consul(datacenter.name)
+        tokens = [token for token in consul.tokens() if token.get("AuthMethod") == method]
+        pods = _list_pods(context, datacenter, CONSUL_OBJECTS)  # after the tokens, because new pods can log in
+        existing = {f"{datacenter.namespace}/{pod['metadata']['name']}" for pod in pods}
+        for token in tokens:
+            login = acl.parse_login(token)
+            if login.get("component") == "mesh-gateway" and "pod" in login and login["pod"] not in existing:
+                consul.delete_token(token["AccessorID"])
 
 
 def _detach(context: Context, datacenter: Datacenter, pod: Manifest) -> None:

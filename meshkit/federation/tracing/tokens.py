@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from meshkit.backends.base import Manifest, Ref
-from meshkit.consul import names
+from meshkit.consul import acl, names
 from meshkit.errors import MeshkitError
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
@@ -72,21 +71,13 @@ def _find_proxy_secret(context: Context, side: PathEnd, pod: Pod, *, is_connecte
     secret = envoy.parse_token(text)
     if SECRET.fullmatch(secret):
         return secret
-    logins = [token for token in context.consul(side.datacenter).tokens() if _is_login_of(token, pod)]
+    tokens = context.consul(side.datacenter).tokens()
+    logins = [token for token in tokens if acl.parse_login(token).get("pod") == f"{pod.namespace}/{pod.name}"]
     if logins:
         return str(max(logins, key=lambda token: token.get("CreateIndex", 0))["SecretID"])
     if is_connected:
         raise MeshkitError(f"the Envoy in pod {pod.name} has no token in its configuration, and the pod didn't log in")
     return ""
-
-
-def _is_login_of(token: Manifest, pod: Pod) -> bool:
-    """Return whether a token's description ends with the login's metadata, such as ``{"pod":"shop/web"}``."""
-    _, brace, rest = str(token.get("Description", "")).partition("{")
-    try:
-        return bool(token.get("AuthMethod")) and json.loads(brace + rest).get("pod") == f"{pod.namespace}/{pod.name}"
-    except ValueError:
-        return False
 
 
 def _read_secret(context: Context, side: PathEnd, name: str) -> str:

@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.kube import Rollout
 from fakes.workloads import SERVER_ADDRESS
 from meshkit.backends.base import Manifest, Ref
-from meshkit.consul.names import ENDPOINTS_CONTROLLER
+from meshkit.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.errors import DeadlineError
 from meshkit.federation import runner
 from meshkit.federation.install import gateway_replacement
@@ -45,6 +45,22 @@ def test_pods_are_replaced_once_for_each_reason(official: FakeFederation) -> Non
     slept = official.clock.slept_s
     replace_pods(official)
     assert official.clock.slept_s == slept
+
+
+def test_tokens_of_deleted_pods_are_deleted(official: FakeFederation) -> None:
+    (meta,) = read_pods(official).values()
+    logins = {
+        "deleted": (LOCAL_AUTH_METHOD, "mesh-gateway", "gone"),
+        "new": (LOCAL_AUTH_METHOD, "mesh-gateway", f"{meta['name']}-new"),
+        "injector": (LOCAL_AUTH_METHOD, "connect-injector", "gone"),
+        "elsewhere": (auth_method("eks"), "mesh-gateway", "gone"),
+    }
+    tokens = official.wan.store("aks").tokens
+    for name, (method, component, pod) in logins.items():
+        description = f'token created via login: {{"component":"{component}","pod":"consul/{pod}"}}'
+        tokens[name] = {"AccessorID": name, "AuthMethod": method, "Description": description}
+    replace_pods(official)
+    assert logins.keys() - tokens.keys() == {"deleted"}
 
 
 def test_old_pod_gets_all_requests_until_new_pod_is_ready(official: FakeFederation) -> None:
