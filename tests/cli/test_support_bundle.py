@@ -139,8 +139,8 @@ def test_restarted_container_has_two_logs(
     cluster = world.clusters["aks"]
     listed = cluster.list
 
-    def restarted(kind: str, namespace: str = "", *, selector: str = "") -> list[dict[str, Any]]:
-        found = list(listed(kind, namespace, selector=selector))
+    def restarted(kind: str, namespace: str = "", **options: Any) -> list[dict[str, Any]]:
+        found = list(listed(kind, namespace, **options))
         for state in (state for pod in found for state in pod.get("status", {}).get("containerStatuses", ())):
             state["restartCount"] = 1
         return found

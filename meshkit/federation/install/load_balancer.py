@@ -102,7 +102,7 @@ class Handover:
             "The old mesh gateway keeps running. To continue without waiting, delete it first: "
             f"{kubectl(dc.context, dc.namespace)} delete pod {self._old}"
         )
-        self._context.wait(self._task, dc.name, pending, hint=hint)
+        self._context.wait(self._task, dc.name, pending, hint=hint, timeout_s=self._context.timeout_s + DRAIN_S)
 
     def _give_up(self, text: str) -> str:
         self._context.observe(Note(text, self._datacenter.name))
