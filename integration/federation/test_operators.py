@@ -129,6 +129,7 @@ def test_installations_of_another_operator_with_intermediate_ca_are_not_adopted(
     places = {name: namespace(name) for name in lab.names}
     for name, place in places.items():
         cleanup.append((name, "-n", place, "statefulset", "consul-server"))
+        cleanup.append((name, "mutatingwebhookconfiguration", "consul-connect-injector"))  # it blocks all pods
         values = installations.values(name, server={"replicas": 0})
         command = [str(toolchain.tool("helm")), "install", "consul", str(installations.CHART), "--no-hooks", "-f", "-"]
         command += ["--kube-context", name, "-n", place]

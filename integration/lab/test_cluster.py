@@ -93,7 +93,8 @@ class TestWebhook:
         kind = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration"}
         try:
             lab.apply(here, space, {**kind, "metadata": {"name": space}, "webhooks": [hook]})
-            wait_until(lambda: "server gave HTTP response" in refusal(lab, here, space), 30, "an answer of the webhook")
+            with lab.switched("--open-port", str(WEB_PORT), names=[here]):
+                wait_until(lambda: "server gave HTTP response" in refusal(lab, here, space), 30, "the webhook's answer")
         finally:
             lab.kubectl(here, "delete", "validatingwebhookconfiguration", space, "--ignore-not-found")
 
