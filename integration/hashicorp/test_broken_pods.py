@@ -38,7 +38,8 @@ def describe(official: Official, tmp_path: Path) -> Iterator[Describe]:
         return str(file)
 
     yield write
-    official.meshkit("destroy", "--yes")
+    if any(official.state.glob("*/federation.json")):
+        official.meshkit("destroy", "--yes")
 
 
 def read_until(official: Official, file: str, *patterns: str) -> None:
@@ -65,18 +66,18 @@ def get_error(official: Official, file: str) -> str:
     return next(line for line in done.stderr.splitlines() if line.startswith("meshkit: error: "))
 
 
-@pytest.mark.parametrize(
-    ("datacenter", "key", "pod"),
-    [
-        pytest.param(PRIMARY, "image", "consul-server-0", id="Consul"),
-        pytest.param(SECONDARY, "imageK8S", r"consul-\S+", id="control plane"),
-    ],
-)
-def test_missing_image_stops_federate(
-    official: Official, describe: Describe, datacenter: str, key: str, pod: str
-) -> None:
-    error = get_error(official, describe(datacenter, {"global": {key: MISSING}}))
-    assert re.match(rf"meshkit: error: {datacenter}: pod {pod}: {PULL}", error)
+def test_missing_consul_image_stops_preflight(official: Official, describe: Describe) -> None:
+    """The network test needs the image, so meshkit installs nothing. The notes remove the empty namespaces."""
+    done = official.meshkit("federate", "-f", describe(PRIMARY, {"global": {"image": MISSING}}), check=False)
+    assert re.search(rf"  - {PRIMARY}: pod meshkit-network-test-\S+: {PULL}", done.stderr), done.stderr
+    for context, namespace in re.findall(r"To delete it: kubectl --context (\S+) delete ns (\S+)", done.stderr):
+        official.kubectl(context, "delete", "namespace", namespace)
+    assert all(map(official.is_clean, official.names))
+
+
+def test_missing_control_plane_image_stops_federate(official: Official, describe: Describe) -> None:
+    error = get_error(official, describe(SECONDARY, {"global": {"imageK8S": MISSING}}))
+    assert re.match(rf"meshkit: error: {SECONDARY}: pod consul-\S+: {PULL}", error)
 
 
 def test_missing_gateway_image_stops_secondary_until_corrected(official: Official, describe: Describe) -> None:
