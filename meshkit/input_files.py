@@ -1,0 +1,36 @@
+"""Read and decode files that users give, within a size limit. docs/reference/input-limits.md lists the limits."""
+
+from __future__ import annotations
+
+import codecs
+import errno
+from pathlib import Path
+
+KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+
+
+def read_limited(path: Path, limit: int) -> bytes:
+    """Return the content of a file, which may be an endless pipe or device.
+
+    Raise OSError if the file can't be read or has more than ``limit`` bytes. The error's ``strerror`` names the limit.
+    """
+    with path.open("rb") as file:
+        content = file.read(limit + 1)
+    if len(content) > limit:
+        raise OSError(errno.EFBIG, f"the file is larger than {format_size(limit)}")
+    return content
+
+
+def decode(content: bytes) -> str:
+    """Decode UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell 5 writes. Raise UnicodeError."""
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig")
+    except UnicodeDecodeError:
+        raise UnicodeError("the file is not in UTF-8 or UTF-16") from None  # the original error holds the content
+
+
+def format_size(size: int) -> str:
+    """Format a limit in the largest unit that divides it."""
+    units = ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB"), (1, "bytes"))
+    return next(f"{size // unit} {name}" for unit, name in units if size % unit == 0)
