@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 
 from meshkit import hints
 from meshkit.federation.backup import archive
+from meshkit.redaction import messages
 
 GOLDEN = Path(__file__).parent / "golden"
 UPDATE = "MESHKIT_UPDATE_GOLDEN"
@@ -69,6 +70,12 @@ def default_selection() -> Iterator[None]:
     """Keep the federation that a test's command has selected out of the hints of later tests."""
     yield
     hints.selection.reset()
+
+
+@pytest.fixture(autouse=True)
+def no_remembered_secrets() -> None:
+    """Keep the secrets of earlier tests, which may be ordinary words, from being redacted in this test."""
+    messages.forget_all()
 
 
 @pytest.fixture(autouse=True)

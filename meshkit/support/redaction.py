@@ -1,7 +1,7 @@
 """Remove secrets from support bundles.
 
-Known secrets come from the state directory and from Kubernetes Secrets in the federation's namespaces. Other values are
-also removed if they look like secrets. Certificates are kept, because certificates are public.
+Known secrets come from the state directory, from logins and from Kubernetes Secrets in the federation's namespaces.
+Other values are also removed if they look like secrets. Certificates are kept, because certificates are public.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from meshkit.support import secret_patterns
-from meshkit.support.known_secrets import KnownSecrets
+from meshkit.redaction import messages, secret_patterns
+from meshkit.redaction.known_secrets import KnownSecrets
 
 
 class Redactor:
@@ -22,8 +22,9 @@ class Redactor:
 
     def clean(self, text: str) -> str:
         """Return the text with each secret replaced by its name."""
-        return secret_patterns.replace(self._known.replace(text, self._mark), self._mark)
+        text = messages.replace_remembered(self._known.replace(text, self._mark), self._mark)
+        return secret_patterns.replace(text, self._mark)
 
     def _mark(self, name: str) -> str:
         self.counts[name] += 1
-        return f"<redacted: {name}>"
+        return messages.format_mark(name)

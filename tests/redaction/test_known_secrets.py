@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.support.known_secrets import MIN_LENGTH, KnownSecrets
+from meshkit.redaction.known_secrets import MIN_LENGTH, KnownSecrets
 
 VALUES = st.lists(st.text("ab-", min_size=MIN_LENGTH, max_size=20), min_size=1)
 TEXT = st.text("ab-", max_size=200)

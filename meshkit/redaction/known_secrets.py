@@ -56,7 +56,8 @@ def _encode(value: str) -> Iterator[str]:
     if len(value.strip()) < MIN_LENGTH or (CERTIFICATE in value and PRIVATE not in value):
         return
     for raw in {value, value.strip()}:
-        yield from (raw, json.dumps(raw)[1:-1], quote(raw, safe=""), base64.b64encode(raw.encode()).decode())
+        data = raw.encode(errors="replace")
+        yield from (raw, json.dumps(raw)[1:-1], repr(data)[2:-1], quote(data, safe=""), base64.b64encode(data).decode())
     if PRIVATE in value:
         for block in re.findall(r"-----BEGIN [A-Z ]*PRIVATE KEY-----\s*(.*?)\s*-----END", value, re.DOTALL):
             yield from (line for line in block.split() if len(line) >= KEY_LINE)

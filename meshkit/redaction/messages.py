@@ -1,0 +1,55 @@
+"""Remove secrets from messages, which can quote a library, a program or a server.
+
+Code that reads a credential calls ``remember``, because most tokens can't be recognized by their form.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import lru_cache
+
+from meshkit.redaction.known_secrets import KnownSecrets
+
+PROSE = re.compile(r"(?<!<redacted): (?!(?i:bearer|basic|digest|token|negotiate) )(?=[A-Za-z][a-z']{0,14} -{0,2}[a-z])")
+"""A colon before a sentence or a command. "passphrase: Permission denied" is not a field with its value."""
+
+PROSE_MARK = "\ufdd0"
+"""A noncharacter of Unicode, which hides such a colon from the patterns."""
+
+_remembered: set[str] = set()
+
+
+def remember(*secrets: object) -> None:
+    """Remove these secrets from all later messages. Ignore values that are not text, such as a file's null fields."""
+    _remembered.update([secret for secret in secrets if isinstance(secret, str)])
+
+
+def forget_all() -> None:
+    """Forget the remembered secrets."""
+    _remembered.clear()
+
+
+def redact(text: str) -> str:
+    """Return the text without remembered secrets, and without values that look like secrets."""
+    if not text.strip():
+        return text
+    from meshkit.redaction import secret_patterns  # noqa: PLC0415 - compiling the patterns would slow down each start
+
+    hidden = PROSE.sub(PROSE_MARK + " ", replace_remembered(text, format_mark))
+    return secret_patterns.replace(hidden, format_mark).replace(PROSE_MARK, ":")
+
+
+def replace_remembered(text: str, write: Callable[[str], str]) -> str:
+    """Return the text, with each remembered secret replaced by the result of ``write(kind)``."""
+    return _index(frozenset(_remembered)).replace(text, lambda _: write("credential"))
+
+
+def format_mark(kind: str) -> str:
+    """Return the text that stands in the place of a secret."""
+    return f"<redacted: {kind}>"
+
+
+@lru_cache(maxsize=1)
+def _index(secrets: frozenset[str]) -> KnownSecrets:
+    return KnownSecrets({str(number): secret for number, secret in enumerate(secrets)})
