@@ -21,9 +21,10 @@ from meshkit.probes import mechanisms
 MAX_TEXT_LENGTH = 4096
 MAX_LIST_LENGTH = 64
 MAX_NUMBER = 1 << 30
+MAX_REDIRECTS = 20
 MAX_S = 60.0
 
-UNSHOWN = frozenset({"url", "headers", "body", "greeting", "contains", "roots"})
+UNSHOWN = frozenset({"url", "headers", "body", "greeting", "contains", "matches", "roots"})
 """Fields whose values must not appear in errors."""
 
 _SECRET_NAME = re.compile(
@@ -98,6 +99,7 @@ BY_NAME: dict[str, Any] = {
         Field(max_length=MAX_TEXT_LENGTH, pattern=r"^https?://\S+$", description="an http:// or https:// URL"),
     ],
     "version": Annotated[str, BeforeValidator(_text_of_number), Field(description='a version such as "1.1" or 2')],
+    "redirects": Annotated[int, Field(ge=0, le=MAX_REDIRECTS, description=f"a whole number from 0 to {MAX_REDIRECTS}")],
     "statuses": Annotated[
         list[Annotated[int, Field(ge=100, le=599)]],
         Field(min_length=1, max_length=MAX_LIST_LENGTH, description="a list of HTTP status codes from 100 to 599"),

@@ -95,6 +95,9 @@ def _create_context(verify: str, alpn: tuple[str, ...]) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = verify == "system"
     context.verify_mode = ssl.CERT_NONE if verify == "none" else ssl.CERT_REQUIRED
+    # As in curl, any certificate in the roots is trusted, and the ciphers are OpenSSL's instead of Python's.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.set_ciphers("DEFAULT")
     if alpn:
         context.set_alpn_protocols(list(alpn))
     return context
@@ -104,7 +107,7 @@ def _load_roots(context: ssl.SSLContext, verify: str, roots: str) -> None:
     """Load trusted roots that don't belong to an identity into a TLS context."""
     if roots:
         try:
-            context.load_verify_locations(cadata=roots)
+            context.load_verify_locations(cadata=roots.encode("ascii", "ignore").decode())  # bundles have comments
         except (OSError, ValueError) as error:
             raise ProbeFailed("tls_untrusted", "the trusted roots are not PEM certificates") from error
     elif verify == "system":

@@ -1,16 +1,20 @@
-"""Send an HTTP/1.1 or HTTP/2 request over a new connection, so that the phases before the request are measured."""
+"""Send an HTTP/1.1 or HTTP/2 request over a new connection, so that the phases before the request are measured.
+
+Each redirect opens another connection. The phases add up, and the round-trip time is that of the last connection.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, ClassVar
 
 from meshkit.probes.loop import Steps, Wait
-from meshkit.probes.mechanisms import http1
+from meshkit.probes.mechanisms import compression, http1, pattern
 from meshkit.probes.mechanisms.http1 import Body, HttpResponse
-from meshkit.probes.mechanisms.request import HttpRequest, build_request
+from meshkit.probes.mechanisms.request import REDIRECTS, HttpRequest, build_request
 from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, open_stream
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
 from meshkit.probes.probe_resources import ProbeResources
@@ -20,7 +24,7 @@ from meshkit.probes.sample import Sample
 MAX_BYTES = 1 << 20
 FORBIDDEN = 403
 KEPT_BYTES = 256
-"""Number of bytes of the body to keep if ``contains`` is empty."""
+"""Number of bytes of the body to keep if the probe does not search it."""
 
 VERSIONS = {"1.1": "http/1.1", "2": "h2"}
 """HTTP versions and their ALPN names."""
@@ -31,7 +35,8 @@ class HttpTarget(TlsOptions):
     """A URL, the request and the expected response.
 
     ``headers`` are lines such as ``Name: value``. ``connect_host`` and ``connect_port`` replace the URL's address.
-    Empty ``statuses`` accept 200 to 299. The body must contain ``contains``.
+    Empty ``statuses`` accept 200 to 299. The body must contain ``contains`` and the regular expression
+    ``matches``. ``redirects`` is the maximum number of redirects to follow. With 0, a redirect is the final response.
     With TLS, version 2 is negotiated with ALPN. Without TLS, the server must support HTTP/2 with prior knowledge.
     """
 
@@ -42,7 +47,9 @@ class HttpTarget(TlsOptions):
     version: str = "1.1"
     statuses: tuple[int, ...] = ()
     contains: str = ""
+    matches: str = ""
     max_bytes: int = MAX_BYTES
+    redirects: int = 0
     connect_host: str = ""
     connect_port: int = 0
     mechanism: ClassVar[str] = "http"
@@ -51,6 +58,10 @@ class HttpTarget(TlsOptions):
         super().__post_init__()
         if self.version not in VERSIONS:
             raise ValueError(f"version must be {' or '.join(VERSIONS)}, not {self.version!r}")
+        try:
+            re.compile(self.matches)
+        except (re.error, OverflowError, RecursionError) as error:
+            raise ValueError(f"matches is not a regular expression: {error}") from error
         _ = self._request
 
     @cached_property
@@ -58,17 +69,32 @@ class HttpTarget(TlsOptions):
         return build_request(self.method, self.url, self.headers, self.body)
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
-        """Send the request and check the response."""
-        answer = yield from self._exchange(resources, record)
-        self._check_response(answer)
+        """Send the request, follow redirects and check the final response."""
+        request = self._request
+        for _ in range(self.redirects + 1):
+            answer = yield from self._exchange(resources, record, request)
+            if not self.redirects or not (location := _get_location(answer)):
+                self._check_status(answer)
+                yield from self._check_body(answer)
+                return
+            try:
+                request = request.follow(answer.status, location)
+            except ValueError as error:
+                detail = f"can't follow the redirect to {_describe_location(location)}"
+                raise ProbeFailed("http_garbage", detail) from error
+        raise ProbeFailed("http_redirects", f"the target sent more than {self.redirects} redirects")
 
-    def _exchange(self, resources: ProbeResources, record: Sample) -> Generator[Wait, Any, HttpResponse]:
-        request, alpn = self._request, (VERSIONS[self.version],)
-        host, port = self.connect_host or request.host, self.connect_port or request.port
-        offer = HandshakeOptions(self, request.host, alpn) if request.secure else None
+    def _exchange(
+        self, resources: ProbeResources, record: Sample, request: HttpRequest
+    ) -> Generator[Wait, Any, HttpResponse]:
+        host, port, alpn = request.host, request.port, (VERSIONS[self.version],)
+        trust = self if host == self._request.host else replace(self, server_name="")
+        if host == self._request.host:
+            host, port = self.connect_host or host, (port == self._request.port and self.connect_port) or port
+        offer = HandshakeOptions(trust, request.host, alpn) if request.secure else None
         stream = yield from open_stream(resources, record, host, port, offer)
         try:
-            body = Body(self.max_bytes, self.max_bytes if self.contains else KEPT_BYTES)
+            body = Body(self.max_bytes, self.max_bytes if self.contains or self.matches else KEPT_BYTES)
             if self.version == "1.1":
                 return (yield from http1.exchange(stream, record, request, body))
             from meshkit.probes.mechanisms import http2  # noqa: PLC0415, h2 uses 6 MB, and most agents don't need it
@@ -78,16 +104,34 @@ class HttpTarget(TlsOptions):
         finally:
             stream.close()
 
-    def _check_response(self, answer: HttpResponse) -> None:
-        """Raise ProbeFailed if the response is not as expected."""
+    def _check_status(self, answer: HttpResponse) -> None:
         status = answer.status
-        good = status in self.statuses if self.statuses else 200 <= status <= 299  # noqa: PLR2004, RFC 9110, 15.3
-        if not good:
-            if is_denial(answer):
-                raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
-            raise ProbeFailed("http_status", f"the target returned status {status}")
-        if self.contains and self.contains.encode() not in answer.body:
+        if status in (self.statuses or range(200, 300)):
+            return
+        if is_denial(answer):
+            raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
+        detail = f"the target returned status {status}"
+        if location := _get_location(answer):
+            detail += f", a redirect to {_describe_location(location)}; set redirects or statuses"
+        raise ProbeFailed("http_status", detail)
+
+    def _check_body(self, answer: HttpResponse) -> Steps:
+        if not self.contains and not self.matches:
+            return
+        body = yield from compression.decompress(answer, self.max_bytes)
+        if self.contains.encode() not in body:
             raise ProbeFailed("http_body", format_one_line(f"the body does not contain {self.contains!r}"))
+        if self.matches and not pattern.search(self.matches, body.decode(errors="replace")):
+            raise ProbeFailed("http_body", format_one_line(f"the body does not match {self.matches!r}"))
+
+
+def _get_location(answer: HttpResponse) -> str:
+    return answer.headers.get("location", "") if answer.status in REDIRECTS else ""
+
+
+def _describe_location(location: str) -> str:
+    """Return a location without credentials and parameters, which can be secret."""
+    return format_one_line(re.sub(r"(?<=//)[^/]*@", "", re.split(r"[?#;]", location[:4096])[0]), 80)
 
 
 def is_denial(answer: HttpResponse) -> bool:

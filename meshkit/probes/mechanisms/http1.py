@@ -1,9 +1,12 @@
-"""Send an HTTP/1.1 request and read the response (RFC 9112). All parts have size limits."""
+"""Send an HTTP/1.1 request and read the response (RFC 9112). All parts have size limits.
+
+Like curl, the reader accepts lines that end without a carriage return, folded headers and statuses up to 999.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from typing import Any, NamedTuple, NoReturn
 
 from meshkit.probes.loop import ITEMS_PER_TURN, Wait, wait_for_next_turn
@@ -12,9 +15,19 @@ from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 
-HEAD_LIMIT = 65536
-_HEAD = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})(?: [^\r\n]*)?((?:\r\n[^:\r\n]+:[^\r\n]*)*)")
-_CHUNK = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r\n]*)?")
+HEAD_LIMIT = 300 << 10
+"""Maximum size of a header in bytes, as in curl."""
+
+MAX_INTERIM = 100
+"""Maximum number of 1xx responses before the final one."""
+
+LISTS = frozenset({"content-encoding", "transfer-encoding", "content-length"})
+"""Headers whose repeated values are joined. For other headers, the first value counts."""
+
+_END_OF_LINE, _END_OF_HEAD = re.compile(rb"\r?\n"), re.compile(rb"\r?\n\r?\n")
+_STATUS = re.compile(r"HTTP/1\.[01] +([1-9][0-9]{2})(?![0-9])")
+_FOLD = re.compile(r"\r?\n[ \t]+")
+_CHUNK = re.compile(rb"([0-9A-Fa-f]{1,16})[ \t]*(?:;[^\r\n]*)?")
 _LENGTH = re.compile(r"[0-9]{1,15}")
 _WITHOUT_BODY = frozenset({204, 304})
 
@@ -60,13 +73,12 @@ def exchange(
     record.enter("write")
     yield from stream.send(request.as_http1)
     record.enter("processing")
-    reader, status, headers = ResponseReader(stream), 0, Headers()
+    reader = ResponseReader(stream)
     yield from reader.read_more()
     record.enter("transfer")
     if not b"HTTP/1.".startswith(reader.data[:7]):
         _fail(repr(bytes(reader.data[:40])))
-    while status < 200:  # noqa: PLR2004, interim responses are 1xx
-        status, headers = _parse_head((yield from reader.read_until(b"\r\n\r\n")))
+    status, headers = yield from _read_final_head(reader)
     if request.method != "HEAD" and status not in _WITHOUT_BODY:
         yield from _read_body(reader, headers, body)
     record.leave()
@@ -87,14 +99,16 @@ class ResponseReader:
             raise ProbeFailed("closed", "the target closed the connection before the end of the response")
         self.data += part
 
-    def read_until(self, mark: bytes) -> Generator[Wait, Any, bytes]:
-        """Return the data before a mark, and remove the data and the mark from the buffer."""
-        while (end := self.data.find(mark, 0, HEAD_LIMIT)) < 0:
+    def read_until(self, mark: re.Pattern[bytes] = _END_OF_HEAD) -> Generator[Wait, Any, bytes]:
+        """Return the data before a mark of up to four bytes, and remove the data and the mark from the buffer."""
+        start = 0
+        while (found := mark.search(self.data, start, HEAD_LIMIT)) is None:
             if len(self.data) >= HEAD_LIMIT:
                 _fail(f"the header is longer than {HEAD_LIMIT} bytes")
+            start = max(0, len(self.data) - 3)
             yield from self.read_more()
-        taken = bytes(self.data[:end])
-        del self.data[: end + len(mark)]
+        taken = bytes(self.data[: found.start()])
+        del self.data[: found.end()]
         return taken
 
     def move(self, length: int, body: Body) -> Generator[Wait, Any, None]:
@@ -115,27 +129,50 @@ class ResponseReader:
             body.add(part)
 
 
+def merge_headers(fields: Iterable[tuple[str, str]]) -> Headers:
+    """Return one value for each lowercase name."""
+    values: dict[str, list[str]] = {}
+    for name, value in fields:
+        values.setdefault(name.lower(), []).append(value)
+    return {name: ",".join(found) if name in LISTS else found[0] for name, found in values.items()}
+
+
+def split_list(value: str) -> list[str]:
+    """Return the lowercase items of a header's value."""
+    return [item.strip(" \t") for item in value.lower().split(",")]
+
+
+def _read_final_head(reader: ResponseReader) -> Generator[Wait, Any, tuple[int, Headers]]:
+    for _ in range(MAX_INTERIM + 1):
+        status, headers = _parse_head((yield from reader.read_until()))
+        if status >= 200:  # noqa: PLR2004, interim responses are 1xx
+            return status, headers
+    return _fail(f"more than {MAX_INTERIM} interim responses")
+
+
 def _parse_head(head: bytes) -> tuple[int, Headers]:
     """Parse the status and the header of a response."""
-    match = _HEAD.fullmatch(head)
-    if match is None:
+    first, *lines = _FOLD.sub(" ", head.decode("latin-1")).split("\n")
+    status = _STATUS.match(first)
+    if status is None:
         _fail(repr(head[:40]))
-    lines = match[2].decode("latin-1").split("\r\n")[1:]
-    pairs = (line.partition(":") for line in lines)
-    return int(match[1]), {name.lower(): value.strip(" \t") for name, _, value in pairs}
+    if not all(":" in line for line in lines):
+        _fail("a header has no colon")
+    fields = (line.partition(":") for line in lines)
+    return int(status[1]), merge_headers((name, value.strip(" \t\r")) for name, _, value in fields)
 
 
 def _read_body(reader: ResponseReader, headers: Headers, body: Body) -> Generator[Wait, Any, None]:
     """Read a body with the framing of RFC 9112 (6.3)."""
-    length = headers.get("content-length")
-    if "transfer-encoding" in headers:
+    if "chunked" in split_list(headers.get("transfer-encoding", "")):
         yield from _read_chunks(reader, body)
-    elif length is None:
-        yield from reader.move_all(body)
-    elif _LENGTH.fullmatch(length):
+    elif "content-length" in headers:
+        length, *others = set(split_list(headers["content-length"]))
+        if others or not _LENGTH.fullmatch(length):
+            _fail("invalid content-length")
         yield from reader.move(int(length), body)
     else:
-        _fail("invalid content-length")
+        yield from reader.move_all(body)
 
 
 def _read_chunks(reader: ResponseReader, body: Body) -> Generator[Wait, Any, None]:
@@ -144,12 +181,12 @@ def _read_chunks(reader: ResponseReader, body: Body) -> Generator[Wait, Any, Non
         count += 1
         if count % ITEMS_PER_TURN == 0:
             yield wait_for_next_turn()
-        match = _CHUNK.fullmatch((yield from reader.read_until(b"\r\n")))
+        match = _CHUNK.fullmatch((yield from reader.read_until(_END_OF_LINE)))
         if match is None:
             _fail("invalid chunk size")
         size = int(match[1], 16)
         yield from reader.move(size, body)
-        if size and (yield from reader.read_until(b"\r\n")):
+        if size and (yield from reader.read_until(_END_OF_LINE)):
             _fail("a chunk is longer than its declared size")
 
 

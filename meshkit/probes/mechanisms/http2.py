@@ -18,7 +18,7 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
 from meshkit.probes.loop import ITEMS_PER_TURN, Wait, wait_for_next_turn
-from meshkit.probes.mechanisms.http1 import HEAD_LIMIT, Body, Headers, HttpResponse
+from meshkit.probes.mechanisms.http1 import HEAD_LIMIT, Body, Headers, HttpResponse, merge_headers
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
@@ -76,6 +76,7 @@ class Call:
         self._connection = connection = H2Connection(H2Configuration(client_side=True, header_encoding=None))
         settings = {SettingCodes.ENABLE_PUSH: 0, SettingCodes.MAX_HEADER_LIST_SIZE: HEAD_LIMIT}
         connection.local_settings = Settings(client=True, initial_values=settings)
+        connection.decoder.max_header_list_size = HEAD_LIMIT
         connection.initiate_connection()
         connection.send_headers(STREAM, request.as_http2, end_stream=not request.body)
 
@@ -164,7 +165,4 @@ def _status(text: str) -> int:
 
 
 def _decoded(headers: Sequence[Any] | None) -> Headers:
-    found: Headers = {}
-    for name, value in headers or ():
-        found.setdefault(name.decode("latin-1"), value.decode("latin-1"))
-    return found
+    return merge_headers((name.decode("latin-1"), value.decode("latin-1")) for name, value in headers or ())

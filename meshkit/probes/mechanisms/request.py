@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote, unquote, urljoin, urlsplit
+
+from meshkit.probes import host_names
 
 PORTS = {"http": 80, "https": 443}
 PATH_SAFE = "/%:;=@!$&'()*+,~?[]|"
 TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-FIELD = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([\t\x20-\x7e]*)")
+FIELD = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([^\x00-\x08\x0a-\x1f\x7f]*)")
 
 DEFAULTS = {"user-agent": "meshkit-probe", "accept": "*/*"}
 CONNECTION = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade", "content-length", "te"})
 """Headers that users can't set, because HTTP/1.1 and HTTP/2 need their own values."""
 
-HOST_LIMIT = 253
-"""Maximum length of a host name (RFC 1035, 2.3.4)."""
+CREDENTIALS = frozenset({"authorization", "cookie", "proxy-authorization"})
+"""Headers that a redirect must not pass to another server."""
+
+MOVED, SEE_OTHER = (301, 302), 303
+REDIRECTS = frozenset({*MOVED, SEE_OTHER, 307, 308})
 
 
 @dataclass(frozen=True)
@@ -54,6 +59,19 @@ class HttpRequest:
             *length,
         ]
 
+    def follow(self, status: int, location: str) -> HttpRequest:
+        """Return the request that a redirect leads to (RFC 9110, 15.4). Raise ValueError if the location is invalid."""
+        base = f"{'https' if self.secure else 'http'}://{format_authority(self.secure, self.host, self.port)}"
+        text = location.encode("latin-1").decode(errors="surrogateescape")
+        secure, host, port, path = parse_url(urljoin(base + self.path, text))
+        request = replace(self, secure=secure, host=host, port=port, path=path)
+        if (secure, host, port) != (self.secure, self.host, self.port):
+            fields = tuple(field for field in self.fields if field[0] not in CREDENTIALS)
+            request = replace(request, authority=format_authority(secure, host, port), fields=fields)
+        if (status == SEE_OTHER and self.method != "HEAD") or (status in MOVED and self.method == "POST"):
+            request = replace(request, method="GET", body=b"")
+        return request
+
 
 def parse_url(url: str) -> tuple[bool, str, int, str]:
     """Return whether a URL uses HTTPS, and its host, port and path with query.
@@ -65,16 +83,37 @@ def parse_url(url: str) -> tuple[bool, str, int, str]:
         raise ValueError(f"{url[:100]!r} does not start with http:// or https://")
     if parts.username is not None or parts.password is not None:
         raise ValueError("the URL must not contain credentials")
-    host = parts.hostname or ""
-    if not host or len(host) > HOST_LIMIT or not host.isascii() or not host.isprintable() or " " in host:
+    host = _parse_host(parts.netloc)
+    if not host or len(host.removesuffix(".")) > host_names.MAX_NAME or not host.isprintable() or " " in host:
         raise ValueError(f"{url[:100]!r} has no valid host")
-    path = quote(parts.path or "/", safe=PATH_SAFE) + (f"?{quote(parts.query, safe=PATH_SAFE)}" if parts.query else "")
-    return parts.scheme == "https", host, parts.port or PORTS[parts.scheme], path
+    if parts.port == 0:
+        raise ValueError("the URL's port must not be 0")
+    path = _remove_dot_segments(parts.path) + (f"?{parts.query}" if parts.query else "")
+    quoted = quote(path, safe=PATH_SAFE, errors="surrogateescape")
+    return parts.scheme == "https", host, parts.port or PORTS[parts.scheme], quoted
+
+
+def _parse_host(authority: str) -> str:
+    """Return the host in ASCII. ``urlsplit`` would turn a final capital sigma into the wrong small one."""
+    if authority.startswith("["):
+        return authority[1:].partition("]")[0].replace("%25", "%")
+    return host_names.to_ascii(unquote(authority.partition(":")[0])).lower()
+
+
+def _remove_dot_segments(path: str) -> str:
+    """Resolve ``.`` and ``..`` in an absolute path (RFC 3986, 5.2.4)."""
+    kept: list[str] = []
+    for segment in path.split("/")[1:]:
+        if segment == "..":
+            del kept[-1:]
+        elif segment != ".":
+            kept.append(segment)
+    return "/" + "/".join([*kept, ""] if path.endswith(("/.", "/..")) else kept)
 
 
 def format_authority(secure: bool, host: str, port: int) -> str:  # noqa: FBT001, the first result of parse_url()
     """Return the value of a Host header."""
-    shown = f"[{host}]" if ":" in host else host
+    shown = f"[{host.partition('%')[0]}]" if ":" in host else host
     return shown if port == PORTS["https" if secure else "http"] else f"{shown}:{port}"
 
 
@@ -83,20 +122,20 @@ def build_request(method: str, url: str, headers: tuple[str, ...], body: str) ->
     if not TOKEN.fullmatch(method):
         raise ValueError(f"{method!r} is not an HTTP method")
     secure, host, port, path = parse_url(url)
-    fields = _fields(headers)
-    host_header = fields.pop("host", "") or format_authority(secure, host, port)
-    return HttpRequest(method, secure, host, port, host_header, path, tuple((DEFAULTS | fields).items()), body.encode())
+    given = [_parse_header(header) for header in headers]
+    named = dict(given)
+    authority = named.get("host") or format_authority(secure, host, port)
+    defaults = [field for field in DEFAULTS.items() if field[0] not in named]
+    fields = (*defaults, *(field for field in given if field[0] != "host"))
+    return HttpRequest(method, secure, host, port, authority, path, fields, body.encode())
 
 
-def _fields(headers: tuple[str, ...]) -> dict[str, str]:
-    fields: dict[str, str] = {}
-    for header in headers:
-        match = FIELD.fullmatch(header)
-        if match is None:
-            name = header.partition(":")[0][:40]
-            raise ValueError(f"header {name!r} does not have the form 'Name: value' in printable ASCII")
-        name = match[1].lower()
-        if name in CONNECTION:
-            raise ValueError(f"can't set header {name}: meshkit manages the connection itself")
-        fields[name] = match[2].strip()
-    return fields
+def _parse_header(header: str) -> tuple[str, str]:
+    match = FIELD.fullmatch(header)
+    if match is None:
+        name = header.partition(":")[0][:40]
+        raise ValueError(f"header {name!r} does not have the form 'Name: value' without control characters")
+    name = match[1].lower()
+    if name in CONNECTION:
+        raise ValueError(f"can't set header {name}: meshkit manages the connection itself")
+    return name, match[2].strip()

@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
+from meshkit.probes import host_names
 from meshkit.probes.loop import Wait
 from meshkit.probes.mechanisms import certificate
 from meshkit.probes.mechanisms.stream import RECEIVE, ByteStream, TcpStream
@@ -83,7 +84,8 @@ class TlsStream:
         self._tcp = tcp
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         try:
-            self.session = context.wrap_bio(self._incoming, self._outgoing, server_hostname=name)
+            sent = host_names.to_ascii(name).removesuffix(".")  # RFC 6066, 3
+            self.session = context.wrap_bio(self._incoming, self._outgoing, server_hostname=sent)
         except (ValueError, TypeError) as error:
             raise ProbeFailed("tls_wrong_name", format_one_line(f"{name!r} is not a valid server name")) from error
 

@@ -34,6 +34,7 @@ CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
         pytest.param(b"HTTP/1.0 200\r\nContent-Length: 5\r\n\r\nhello", True, id="no reason phrase"),
         pytest.param(CHUNKED + b"2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n", True, id="chunks"),
         pytest.param(CHUNKED + b"5;a=b\r\nhello\r\n000\r\nX: y\r\n\r\n", True, id="chunks with extension and trailer"),
+        pytest.param(b"HTTP/1.1 200 OK\nA: b\n c\nContent-Length: 5\n\nhello", True, id="line feeds, a folded line"),
         pytest.param(OK + b"\r\nhello", False, id="until the connection ends"),
         pytest.param(b"HTTP/1.1 200 OK\r\n\r\nhello", False, id="no header at all"),
         pytest.param(
@@ -70,7 +71,7 @@ def test_body_can_arrive_after_header() -> None:
 
     def read() -> Generator[Wait, Any, None]:
         reader = http1.ResponseReader(Stream())  # type: ignore[arg-type]
-        yield from reader.read_until(b"\r\n\r\n")
+        yield from reader.read_until()
         yield from reader.move_all(body)
 
     body = http1.Body(limit=100, keep=100)
@@ -99,11 +100,12 @@ def test_some_responses_have_no_body(method: str, answer: bytes) -> None:
         pytest.param(b"SSH-2.0-OpenSSH_9.2\r\n", id="another protocol"),
         pytest.param(b"\x00\x00\x12\x04\x00\x00\x00\x00\x00", id="HTTP/2"),
         pytest.param(b"HTTP/2.0 200 OK\r\n\r\n", id="another version"),
-        pytest.param(b"HTTP/1.1 600 OK\r\n\r\n", id="no status"),
+        pytest.param(b"HTTP/1.1 6000 OK\r\n\r\n", id="no status"),
         pytest.param(OK + b"no colon\r\n\r\n", id="a field without a colon"),
-        pytest.param(OK + b"a: b\r\n c\r\n\r\n", id="a folded line"),
-        pytest.param(OK + b"a: " + b"b" * 70000 + b"\r\n\r\n", id="a header that is too large"),
-        pytest.param(OK + b"a: b\r\n" * 20000, id="a header without an end"),
+        pytest.param(OK + b"a: " + b"b" * 310_000 + b"\r\n\r\n", id="a header that is too large"),
+        pytest.param(OK + b"a: b\r\n" * 60_000, id="a header without an end"),
+        pytest.param(b"HTTP/1.1 100 Continue\r\n\r\n" * 101, id="too many interim responses"),
+        pytest.param(OK + b"Content-Length: 1\r\nContent-Length: 2\r\n\r\nab", id="different lengths"),
         pytest.param(OK + b"Content-Length: -1\r\n\r\n", id="a length below nothing"),
         pytest.param(OK + b"Content-Length: 0x5\r\n\r\nhello", id="a length in hexadecimal"),
         pytest.param(CHUNKED + b"zz\r\n", id="invalid chunk's size"),
@@ -225,7 +227,7 @@ def test_any_bytes_cause_response_or_reason(parts: list[bytes]) -> None:
     try:
         next(steps)
     except StopIteration as end:
-        ended = "answered" if 200 <= end.value.status <= 599 else "answered without a status"
+        ended = "answered" if 200 <= end.value.status <= 999 else "answered without a status"
     except ProbeFailed as failure:
         ended = failure.reason
     assert ended in {"answered", "closed", "http_garbage", "http_too_large"}

@@ -1,0 +1,57 @@
+"""Decompress the body of a response, like ``curl --compressed`` (RFC 9110, 8.4)."""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Generator
+from typing import Any
+
+from meshkit.probes.loop import Wait, wait_for_next_turn
+from meshkit.probes.mechanisms.http1 import HttpResponse, split_list
+from meshkit.probes.reasons import ProbeFailed
+
+MAX_BYTES = 16 << 20
+"""Maximum size of a decompressed body, even if ``max_bytes`` is higher."""
+
+MAX_CODINGS = 5
+"""curl has the same limit."""
+
+STEP = 1 << 18
+"""Bytes to decompress before other probes run."""
+
+SUPPORTED = frozenset({"gzip", "x-gzip", "deflate"})
+UNSUPPORTED = frozenset({"br", "zstd", "compress"})
+"""Codings that Python 3.11 lacks. Other values are ignored, because servers also send ``none`` or ``UTF-8``."""
+
+
+def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes]:
+    """Return the decompressed body. Raise ProbeFailed if it is invalid or has more than ``limit`` bytes."""
+    names = ("content-encoding", "transfer-encoding")
+    listed = [coding for name in names for coding in split_list(response.headers.get(name, ""))]
+    codings = [coding for coding in listed if coding in SUPPORTED or coding in UNSUPPORTED]
+    if len(codings) > MAX_CODINGS:
+        raise ProbeFailed("http_too_large", f"the body is compressed more than {MAX_CODINGS} times")
+    body = response.body
+    for coding in reversed(codings) if body else ():
+        if coding in UNSUPPORTED:
+            raise ProbeFailed("http_body", f"can't search a body in {coding}; send the header Accept-Encoding: gzip")
+        try:
+            body = yield from _inflate(body, coding, min(limit, MAX_BYTES))
+        except zlib.error as error:
+            raise ProbeFailed("http_garbage", f"the body is not valid {coding}") from error
+    return body
+
+
+def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes]:
+    # Some servers send deflate without the header of RFC 1950. Adding 32 makes zlib detect its own or gzip's header.
+    is_raw = coding == "deflate" and (int.from_bytes(data[:2], "big") % 31 or not data or data[0] % 16 != zlib.DEFLATED)
+    inflater = zlib.decompressobj(-zlib.MAX_WBITS if is_raw else zlib.MAX_WBITS + 32)
+    body = bytearray()
+    while not inflater.eof and (part := inflater.decompress(data, STEP)):
+        body += part
+        if len(body) > limit:
+            raise ProbeFailed("http_too_large", f"the decompressed body has more than {limit} bytes")
+        data = inflater.unconsumed_tail
+        if not inflater.eof:
+            yield wait_for_next_turn()
+    return bytes(body)
