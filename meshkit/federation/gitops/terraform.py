@@ -55,15 +55,16 @@ def escape_template(text: str) -> str:
 
 def _create_release(rendering: RenderedDatacenter, release: RenderedRelease) -> dict[str, Any]:
     dc, source = rendering.datacenter, release.source
-    chart: dict[str, Any] = {"chart": f"${{path.module}}/{source.path}"}
+    chart = {"chart": f"${{path.module}}/{escape_template(source.path)}"}
     if source.local is None:
         chart = {"repository": source.repository, "chart": source.name, "version": source.version}
         if source.repository.startswith("oci://"):
             chart = {"chart": f"{source.repository.rstrip('/')}/{source.name}", "version": source.version}
+        chart = {key: escape_template(value) for key, value in chart.items()}
     return {
         "provider": f"helm.{create_identifier(dc.name)}",
-        "name": release.name,
-        "namespace": dc.namespace,
+        "name": escape_template(release.name),
+        "namespace": escape_template(dc.namespace),
         **chart,
         "create_namespace": False,
         # The datacenters depend on each other, so waiting for one before installing the next would never end.

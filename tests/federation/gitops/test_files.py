@@ -256,6 +256,15 @@ def test_terraform_names_are_escaped(world: FakeFederation) -> None:
     assert found["provider"]["helm"][0]["kubernetes"]["config_context"] == "$${a}"
 
 
+@pytest.mark.parametrize("scheme", ["https", "oci"])
+def test_terraform_chart_source_is_escaped(rendered: tuple[RenderedDatacenter, ...], scheme: str) -> None:
+    source = rendering.ChartSource("consul", f"{scheme}://charts.example/${{team}}/%{{if}}", "${version}")
+    changed = [replace(one, releases=(replace(one.releases[0], source=source),)) for one in rendered]
+    text = files.render_files(changed, "terraform", REPOSITORY)["main.tf.json"]
+    assert f'"{scheme}://charts.example/$${{team}}/%%{{if}}' in text
+    assert '"$${version}"' in text
+
+
 def test_primary_has_config_resources(of_official: tuple[RenderedDatacenter, ...]) -> None:
     found = files.render_files(of_official, None, REPOSITORY)
     defaults, deny = loaded(found["aks/mesh.yaml"])
