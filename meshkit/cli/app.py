@@ -156,6 +156,7 @@ def root(
     """
 
 
+@console.guarded()
 def main() -> None:
     """Run the command line and exit with the command's exit code. Print an error as one line with a hint."""
     for number in (signal.SIGTERM, signal.SIGHUP):
@@ -181,21 +182,11 @@ def main() -> None:
         console.print_error(error)
         code = error.exit_code
     except Exception as error:  # noqa: BLE001 - bugs also end in one line with a hint
-        console.print_error(_create_internal_error(error))
+        console.print_error(console.create_internal_error(error))
         code = 1
     if code == INTERRUPTED:
         console.print_error(MeshkitError("interrupted", hint="run the command again to continue"))
     sys.exit(code or 0)
-
-
-def _create_internal_error(error: Exception) -> MeshkitError:
-    """Return an error with only the exception's type, because the exception's text can contain secrets."""
-    bug = MeshkitError(
-        f"internal error: {type(error).__name__}",
-        hint="run the command again with --verbose, and report this bug with the output",
-    )
-    bug.__cause__ = error
-    return bug
 
 
 def _interrupt(number: int, frame: object) -> None:

@@ -7,7 +7,6 @@ import os
 import re
 import sys
 import textwrap
-import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -16,8 +15,10 @@ from typing import Any
 import typer
 
 from meshkit import hints
+from meshkit.cli import diagnostics, streams
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.events import Observer, ignore
+from meshkit.redaction.control_characters import escape_controls, escape_line
 
 COLUMN_GAP = "  "
 MARK_COLORS = {"✔": typer.colors.GREEN, "✘": typer.colors.RED, "!": typer.colors.YELLOW}
@@ -42,6 +43,31 @@ settings = Settings()
 
 
 @contextmanager
+def guarded() -> Iterator[None]:
+    """Keep secrets, escape sequences and the texts of libraries out of everything that is printed in this block."""
+
+    def note(text: str) -> None:
+        if settings.verbose:
+            _line("note", text, typer.colors.CYAN)
+
+    def fail(error: BaseException) -> None:
+        print_error(error if isinstance(error, MeshkitError) else create_internal_error(error))
+
+    with streams.filtered(), diagnostics.intercept(note, fail):
+        yield
+
+
+def create_internal_error(error: BaseException) -> MeshkitError:
+    """Return an error with only the exception's type, because the exception's text can contain secrets."""
+    bug = MeshkitError(
+        f"internal error: {type(error).__name__}",
+        hint="run the command again with --verbose, and report this bug with the output",
+    )
+    bug.__cause__ = error
+    return bug
+
+
+@contextmanager
 def narrator() -> Iterator[Observer]:
     """Yield an observer that prints events on stderr."""
     if settings.quiet:
@@ -60,7 +86,7 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
 
 def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Return a table with aligned columns and headings in capitals, like kubectl."""
-    lines = [[column.upper() for column in columns], *(list(row) for row in rows)]
+    lines = [[column.upper() for column in columns], *([escape_line(cell) for cell in row] for row in rows)]
     widths = [max(len(line[i]) for line in lines) for i in range(len(columns))]
     return "\n".join(
         COLUMN_GAP.join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip() for line in lines
@@ -69,9 +95,10 @@ def table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 def print_text(text: str) -> None:
     """Print text on stdout, with colored marks at the start of lines if stdout is a terminal."""
+    text = escape_controls(text)
     if sys.stdout.isatty() and not settings.no_color:
         text = MARK.sub(lambda found: found[1] + typer.style(found[2], fg=MARK_COLORS[found[2]]), text)
-    typer.echo(text)
+    typer.echo(text, file=streams.unfiltered(sys.stdout))
 
 
 def print_json(value: Any) -> None:
@@ -82,7 +109,7 @@ def print_json(value: Any) -> None:
 def say(text: str) -> None:
     """Print progress or a note on stderr, unless --quiet is given."""
     if not settings.quiet:
-        typer.echo(text, err=True)
+        typer.echo(streams.clean(text), err=True)  # a live view replaces the filter of stderr
 
 
 def print_error(error: MeshkitError) -> None:
@@ -104,7 +131,7 @@ def print_error(error: MeshkitError) -> None:
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
-        traceback.print_exception(error)
+        typer.echo(diagnostics.format_traceback(error), err=True)
 
 
 def print_hint(text: str) -> None:
@@ -129,4 +156,4 @@ def _line(word: str, text: str, color: str) -> None:
     mark = f"{word}:"
     if not settings.no_color and sys.stderr.isatty():
         mark = typer.style(mark, fg=color, bold=True)
-    typer.echo(f"meshkit: {mark} {text}", err=True)
+    typer.echo(f"meshkit: {mark} {streams.clean(text)}", file=streams.unfiltered(sys.stderr))

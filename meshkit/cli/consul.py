@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,9 +14,13 @@ from meshkit.cli import completion, console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
 from meshkit.errors import UsageError
+from meshkit.redaction.control_characters import escape_controls
 
 MAX_STDIN = 4 << 20
 """The limit of stdin in bytes. The server's pod holds the input in memory. Consul limits entries to 512 KiB."""
+
+CONTROL = re.compile(rb"\r\n|[\x00-\x1f\x7f]|\xc2[\x80-\x9f]")
+"""Control characters in UTF-8. The output is not decoded, because a piece of it can end within a character."""
 
 app = App()
 
@@ -79,5 +84,8 @@ def _find_local_file(arguments: Sequence[str], errors: str) -> str:
 
 
 def _write(data: bytes) -> None:
+    """Write Consul's output unchanged, but on a terminal with visible control characters."""
+    if sys.stdout.isatty():
+        data = CONTROL.sub(lambda found: escape_controls(found[0].decode()).encode(), data)
     sys.stdout.buffer.write(data)
     sys.stdout.buffer.flush()

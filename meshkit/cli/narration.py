@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from rich.console import Console
-from rich.markup import escape
 from rich.progress_bar import ProgressBar
 from rich.status import Status
 from rich.table import Table
 from rich.text import Text
 
 from meshkit import hints
+from meshkit.cli import streams
 from meshkit.events import Event, Finished, Note, Observer, Progress, Started, TaskFailed
+from meshkit.redaction.control_characters import escape_line
 
 LOG_INTERVAL_S = 30.0
 """Minimum time between two log lines about work in progress, in seconds."""
@@ -29,7 +31,7 @@ def plain(*, verbose: bool = False) -> Iterator[Observer]:
 
     Print work in progress every LOG_INTERVAL_S seconds, or immediately if ``verbose``.
     """
-    console = Console(stderr=True, no_color=True, highlight=False, soft_wrap=True)
+    console = Console(file=streams.unfiltered(sys.stderr), no_color=True, highlight=False, soft_wrap=True)
     lock, printed_at, reported = threading.Lock(), time.monotonic(), dict[tuple[str, str], object]()
 
     def observe(event: Event) -> None:
@@ -44,7 +46,7 @@ def plain(*, verbose: bool = False) -> Iterator[Observer]:
                     return
                 reported[key] = state
             printed_at = time.monotonic()
-            console.print(_format_event(event), markup=False)
+            console.print(Text(streams.clean(_format_event(event))))
 
     yield observe
 
@@ -52,7 +54,7 @@ def plain(*, verbose: bool = False) -> Iterator[Observer]:
 @contextmanager
 def live(*, color: bool) -> Iterator[Observer]:
     """Print a line for each finished step, and show work in progress in a status line below."""
-    console = Console(stderr=True, no_color=not color, highlight=False)
+    console = Console(file=streams.unfiltered(sys.stderr), no_color=not color, highlight=False)
     line = _StatusLine(console)
     lock = threading.Lock()
 
@@ -98,7 +100,7 @@ class _StatusLine:
             self._status.stop()
             return
         parts = [f"{scope}: {text}" if scope else text for scope, text in self._in_progress.items() if text]
-        text = Text("; ".join(parts) or self._task)
+        text = Text(escape_line(streams.clean("; ".join(parts) or self._task)))
         # When rich removes a status of several lines, it also deletes finished steps above it.
         bar = 0 if self._share is None else BAR_WIDTH
         text.truncate(self._status.console.width - bar - 4, overflow="ellipsis")
@@ -134,10 +136,10 @@ def _format_event(event: Event) -> str:
             return f"! {where}{hints.complete(event.text)}"
 
 
-def _styled(event: Event) -> str:
+def _styled(event: Event) -> Text:
     color = {Finished: "green", TaskFailed: "red", Note: "yellow"}.get(type(event), "default")
-    text = _format_event(event)
-    return f"[{color}]{escape(text[:1])}[/{color}]{escape(text[1:])}"
+    text = streams.clean(_format_event(event))
+    return Text.assemble((text[:1], color), text[1:])
 
 
 def _duration(seconds: float | None) -> str:

@@ -12,6 +12,7 @@ import uuid
 from typing import NoReturn, Self
 
 from meshkit.errors import MeshkitError
+from meshkit.redaction.messages import remember
 
 GOSSIP_BYTES = 32
 """The length of a gossip key. This is the longest key that Serf supports, for AES-256."""
@@ -26,6 +27,7 @@ class Secret:
 
     def __init__(self, value: str) -> None:
         self._value = value
+        remember(value)
 
     def reveal(self) -> str:
         """Return the secret as plain text."""

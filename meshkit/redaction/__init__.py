@@ -1,1 +1,1 @@
-"""Remove secrets from texts. This package imports nothing else of meshkit, so that errors can use it."""
+"""Make texts safe to show. This package imports nothing else of meshkit, so that errors can use it."""

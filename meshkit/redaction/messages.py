@@ -11,11 +11,14 @@ from functools import lru_cache
 
 from meshkit.redaction.known_secrets import KnownSecrets
 
-PROSE = re.compile(r"(?<!<redacted): (?!(?i:bearer|basic|digest|token|negotiate) )(?=[A-Za-z][a-z']{0,14} -{0,2}[a-z])")
-"""A colon before a sentence or a command. "passphrase: Permission denied" is not a field with its value."""
+NO_FIELD = re.compile(
+    r"(?<!<redacted):(?= (?!(?i:bearer|basic|digest|token|negotiate) )[A-Za-z][a-z']{0,14} -{0,2}[a-z])"
+    r"|[:=](?=(?:PASSWORD|FILE|TOKEN)(?:[\s@]|$))"
+)
+"""A separator before a sentence, as in "passphrase: Permission denied", or before a placeholder of a hint."""
 
-PROSE_MARK = "\ufdd0"
-"""A noncharacter of Unicode, which hides such a colon from the patterns."""
+HIDE, SHOW = str.maketrans(":=", "\ufdd0\ufdd1"), str.maketrans("\ufdd0\ufdd1", ":=")
+"""Noncharacters of Unicode hide these separators from the patterns."""
 
 _remembered: set[str] = set()
 
@@ -36,8 +39,8 @@ def redact(text: str) -> str:
         return text
     from meshkit.redaction import secret_patterns  # noqa: PLC0415 - compiling the patterns would slow down each start
 
-    hidden = PROSE.sub(PROSE_MARK + " ", replace_remembered(text, format_mark))
-    return secret_patterns.replace(hidden, format_mark).replace(PROSE_MARK, ":")
+    hidden = NO_FIELD.sub(lambda found: found[0].translate(HIDE), replace_remembered(text, format_mark))
+    return secret_patterns.replace(hidden, format_mark).translate(SHOW)
 
 
 def replace_remembered(text: str, write: Callable[[str], str]) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from meshkit.redaction.control_characters import escape_controls
 from meshkit.report.formatting import Table
 
 BROKEN = "✘"
@@ -26,12 +27,15 @@ class LiveView:
         from rich.table import Table as RichTable  # noqa: PLC0415
         from rich.text import Text  # noqa: PLC0415
 
-        parts: list[Any] = [Text(self.title, style="bold")]
+        def show(text: str, style: str = "") -> Text:
+            return Text(escape_controls(text), style=style)
+
+        parts: list[Any] = [show(self.title, style="bold")]
         for columns, rows in self.tables:
             table = RichTable(box=box.SIMPLE, header_style="dim", pad_edge=False, collapse_padding=True)
             for column in columns:
-                table.add_column(Text(column))
+                table.add_column(show(column))
             for row in rows:
-                table.add_row(*(Text(cell, style="bold red" if BROKEN in cell else "") for cell in row))
+                table.add_row(*(show(cell, style="bold red" if BROKEN in cell else "") for cell in row))
             parts.append(table)
-        return Group(*parts, *(Text(note, style="yellow") for note in self.notes))
+        return Group(*parts, *(show(note, style="yellow") for note in self.notes))

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import typer
 
-from meshkit.cli import console
+from meshkit.cli import console, streams
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.summary import Summary
@@ -47,7 +47,7 @@ def open_view(report: ProbeReport) -> Iterator[Show]:
 
     from meshkit.report.probes import live
 
-    terminal = Console(no_color=console.settings.no_color, highlight=False)
+    terminal = Console(file=streams.unfiltered(sys.stdout), no_color=console.settings.no_color, highlight=False)
     with Live(Text("waiting for the first results"), console=terminal, screen=True, auto_refresh=False) as view:
 
         def draw(windows: Sequence[Summary]) -> None:

@@ -116,7 +116,7 @@ def _parse(place: EnvoyLocation, parse: Callable[[], T]) -> T:
         return parse()
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         text = f"port {envoy.ADMIN_PORT} of pod {place.pod.name} did not return an Envoy admin response"
-        raise MeshkitError(text, detail=repr(error), scope=place.datacenter) from error
+        raise MeshkitError(text, detail=type(error).__name__, scope=place.datacenter) from error
 
 
 def create_tag() -> str:
