@@ -78,7 +78,7 @@ def _import_state(backup: Backup) -> FederationIdentity:
     if local and local.id != saved.id:
         raise UsageError(
             f"the backup belongs to another federation named {name}",
-            hint=f"use another state directory: MESHKIT_STATE_DIR={state.path.parent}-restored",
+            hint=f"use another state directory: MESHKIT_STATE_DIR={shlex.quote(f'{state.path.parent}-restored')}",
         )
     if local and local.generation >= saved.generation:
         return local

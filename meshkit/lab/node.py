@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import hashlib
 import os
+import shlex
 import shutil
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -237,7 +238,7 @@ def _wait(
         path = _log(node, list(started)[-1])
         raise DeadlineError(
             f"{what} is not ready after {timeout_s} s",
-            hint=f"read the logs: less {path.parent}/*",
+            hint=f"read the logs: less {shlex.quote(str(path.parent))}/*",
             detail=f"last lines of {path}:\n{_last_lines(path)}",
             scope=node.name,
         ) from error
@@ -246,7 +247,10 @@ def _wait(
 def _create_exit_error(node: Node, name: str) -> MeshkitError:
     log = _log(node, name)
     return MeshkitError(
-        f"{name} ended unexpectedly", hint=f"read the log: less {log}", detail=_last_lines(log), scope=node.name
+        f"{name} ended unexpectedly",
+        hint=f"read the log: less {shlex.quote(str(log))}",
+        detail=_last_lines(log),
+        scope=node.name,
     )
 
 

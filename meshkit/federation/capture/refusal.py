@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 
 from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.kubernetes import kubectl
@@ -55,7 +56,7 @@ def raise_if_refused(error: MeshkitError, datacenter: Datacenter) -> None:
             name, namespace = "".join(found.groups()), datacenter.namespace
             raise ForbiddenError(
                 f"{policy.format(name=name)} forbids packet captures in namespace {namespace}",
-                hint=hint.format(name=name, namespace=namespace, kubectl_all=kubectl(datacenter.context)),
+                hint=hint.format(name=shlex.quote(name), namespace=namespace, kubectl_all=kubectl(datacenter.context)),
                 detail=error.text,
                 scope=datacenter.name,
             ) from error

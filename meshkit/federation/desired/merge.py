@@ -6,6 +6,7 @@ primary can't change, because it stores ACL tokens and config entries.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import Any
@@ -161,7 +162,7 @@ def _refuse_federation_changes(named: Federation, known: Federation, primary: st
         if contexts.get(dc.context, dc.name) != dc.name:
             raise UsageError(
                 f"context {dc.context} is already in the federation as datacenter {contexts[dc.context]}",
-                hint=f"use the existing name: {contexts[dc.context]}={dc.context}",
+                hint=f"use the existing name: {contexts[dc.context]}={shlex.quote(dc.context)}",
             )
     if primary and primary != known.primary.name:
         raise UsageError(

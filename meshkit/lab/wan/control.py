@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import socket
 import sys
 from collections.abc import Sequence
@@ -34,7 +35,8 @@ def start(nodes: Sequence[Node], default: Link, required: Sequence[Node] = ()) -
     if not is_running():
         log = _folder() / "forwarder.log"
         spawn(PROCESS, log, [sys.executable, "-m", "meshkit.lab.wan.forwarder", _folder()])
-        wait_until(is_running, START_TIMEOUT_S, "the emulated WAN to start", hint=f"read the log: less {log}")
+        hint = f"read the log: less {shlex.quote(str(log))}"
+        wait_until(is_running, START_TIMEOUT_S, "the emulated WAN to start", hint=hint)
     listed = [(node.name, node.index) for node in nodes]
     _send({"nodes": listed, "required": [node.name for node in required], "default": asdict(default)})
 
