@@ -178,9 +178,12 @@ class Mesh:
                 assert kept.setdefault(name, digest) == digest, f"{context} has another {name}"
         return kept
 
-    def stop_at(self, pattern: str, number: int, *arguments: str) -> tuple[int, str]:
+    def stop_at(
+        self, pattern: str, number: int, *arguments: str, after: Callable[[], bool] | None = None
+    ) -> tuple[int, str]:
         """Start meshkit, and send a signal when its output matches the pattern.
 
+        With ``after``, pause meshkit until this condition is met. A helm in the background continues meanwhile.
         Return the exit code and the rest of the output.
         """
         # Background processes ignore SIGINT, and so would their children.
@@ -197,7 +200,13 @@ class Mesh:
             assert run.stderr is not None
             said = list(_until(run.stderr, pattern))
             assert re.search(pattern, said[-1]), f"never said {pattern}: {''.join(said)}"
-            run.send_signal(number)
+            try:
+                if after:
+                    run.send_signal(signal.SIGSTOP)
+                    wait_for(after, f"the state in which to stop meshkit at {pattern}")
+            finally:
+                run.send_signal(number)
+                run.send_signal(signal.SIGCONT)
             rest = run.stderr.read()
         return run.returncode, rest
 

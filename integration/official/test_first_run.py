@@ -26,7 +26,7 @@ from meshkit.federation.preflight import network
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 CHART = given() or Given(str(Path(__file__).parents[2] / "tests" / "standin" / "consul"))
-KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul", "[✔=] datacenters")
+KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul")
 """Patterns in meshkit's output at which the scenario kills a run."""
 
 
@@ -47,12 +47,22 @@ def set_conditions(lab: Lab, context: str, conditions: list[dict[str, str]] | No
     lab.kubectl(context, "patch", pod_webhook.KIND, INJECTOR, "--patch", json.dumps(body))
 
 
+def stop_with_webhooks(mesh: Mesh, number: int, federate: tuple[str, ...]) -> int:
+    """Stop a run when the webhooks refuse pods, and return its exit code. Helm creates the webhooks last."""
+
+    def is_refused() -> bool:
+        return not any(can_create(mesh.lab, name, "true") for name in mesh.names)
+
+    return mesh.stop_at("[✔=] datacenters", number, *federate, after=is_refused)[0]
+
+
 def test_bystander_is_never_disturbed(unfederated: Mesh, federate: tuple[str, ...]) -> None:
     """Commands fail or are killed at each step. The command in the error's note then removes everything."""
     mesh, (primary, secondary) = unfederated, unfederated.names
     with watch(mesh.lab, mesh.names):
         for pattern in KILLS:
             assert mesh.stop_at(pattern, signal.SIGKILL, *federate)[0] == -signal.SIGKILL
+        assert stop_with_webhooks(mesh, signal.SIGKILL, federate) == -signal.SIGKILL
         said = mesh.meshkit(*federate, check=False).stderr
         for name in mesh.names:
             assert f"meshkit: note: left in {name}: Helm release consul, load balancer " in said
@@ -70,7 +80,7 @@ def test_bystander_is_never_disturbed(unfederated: Mesh, federate: tuple[str, ..
 def test_next_run_repairs_webhook_without_conditions(unfederated: Mesh, federate: tuple[str, ...]) -> None:
     """The test also checks which pods the conditions select, with and without ``connectInject.default``."""
     lab, (primary, _) = unfederated.lab, unfederated.names
-    unfederated.stop_at("[✔=] datacenters", signal.SIGINT, *federate)
+    stop_with_webhooks(unfederated, signal.SIGINT, federate)
     everywhere = {"default": True, "k8sDenyNamespaces": ["kube-node-lease"]}
     set_conditions(lab, primary, pod_webhook.create_conditions(everywhere))
     wait_for(lambda: not can_create(lab, primary, None), "a refusal of a pod without the annotation")
