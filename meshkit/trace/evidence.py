@@ -186,7 +186,8 @@ class PathEnd:
 
     ``mismatched_services`` are gateway Services whose selector matches no gateway pod. ``unknown_tokens`` exist in
     Secrets but not in Consul. ``ca`` and ``gossip`` are digests of the CA and the gossip key. ``half_open`` means that
-    the gateway received connection attempts that were never completed.
+    the gateway received connection attempts that were never completed. ``wrong_target_port`` is the public Service's
+    target port if the gateway's pods don't have this port.
     """
 
     datacenter: str
@@ -203,6 +204,7 @@ class PathEnd:
     gateway_lacks_address: bool = False
     gateway_failure: str = ""
     mismatched_services: tuple[str, ...] = ()
+    wrong_target_port: str = ""
     consul: ConsulView | None = None
     pod: Pod | None = None
     sidecar: Proxy | None = None

@@ -152,6 +152,21 @@ def test_error_that_service_passes_on_is_from_service() -> None:
     assert find_cause(change).code == "service_errors"
 
 
+def test_error_that_busy_service_passes_on_is_from_service() -> None:
+    change = from_destination(503, "no healthy upstream", SERVED | {f"{APP}upstream_rq_503": 1})
+    busy = {"totals": {f"{APP}upstream_cx_total": 36000}, "uptime_s": 3600.0}
+
+    assert find_cause(change, lambda e: seen.with_proxy(e, "destination sidecar", **busy)).code == "service_errors"
+
+
+@pytest.mark.parametrize("failure", [seen.TIMEOUT, seen.REFUSED])
+def test_wrong_target_port_is_not_taken_for_firewall(failure: Measurement) -> None:
+    found = find_cause(changes.measurements(FORWARD=failure), lambda e: seen.with_destination(e, wrong_target_port="9"))
+
+    assert found.code == "gateway_port_refused"
+    assert "forwards to port 9," in found.text
+
+
 def test_forwarded_response_without_envoys_header_is_healthy() -> None:
     assert diagnose(from_source(200, "", {f"cluster.{FAR}.upstream_rq_200": 1})(healthy())).verdict == "healthy"
 

@@ -64,6 +64,7 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
         gateway_lacks_address=not address,
         gateway_failure=str(failure.get("message", "")) if failure.get("status") == "True" else "",
         mismatched_services=tuple(name for name, found in services.items() if found and _is_mismatched(found, pods)),
+        wrong_target_port=_find_wrong_target_port(public, dc.gateway_port, pods),
     )
 
 
@@ -72,6 +73,16 @@ def _is_mismatched(service: Manifest, pods: Sequence[Manifest]) -> bool:
     selector = (service["spec"].get("selector") or {}).items()
     labels = [dict(found["metadata"].get("labels") or {}).items() for found in pods]
     return bool(pods) and bool(selector) and not any(selector <= found for found in labels)
+
+
+def _find_wrong_target_port(service: Manifest | None, port: int, pods: Sequence[Manifest]) -> str:
+    """Return the port to which a Service forwards ``port`` if the pods don't declare it, or an empty string."""
+    containers = (container for pod in pods for container in pod.get("spec", {}).get("containers", ()))
+    declared = [each for container in containers for each in container.get("ports") or ()]
+    known = {each.get(key) for each in declared for key in ("name", "containerPort")}
+    ports = (service["spec"].get("ports") or ()) if service and declared else ()
+    targets = (each.get("targetPort", port) for each in ports if each["port"] == port)
+    return next((str(target) for target in targets if target not in known), "")
 
 
 def _get_address(service: Manifest | None) -> tuple[str, int] | None:

@@ -94,7 +94,7 @@ def _detect_blocked_port(evidence: Evidence) -> Iterator[Detection]:
         (forward, reverse, source, destination),
         (reverse, forward, destination, source),
     ):
-        if _is_unanswered(found) and not _is_unanswered(other):
+        if _is_unanswered(found) and not _is_unanswered(other) and not there.wrong_target_port:
             text = (
                 f"connections from {here.datacenter} to the mesh gateway of {there.datacenter} fail "
                 f"({found.reason}), but the mesh gateway of {here.datacenter} responds to {there.datacenter}"
@@ -103,8 +103,15 @@ def _detect_blocked_port(evidence: Evidence) -> Iterator[Detection]:
 
 
 def _detect_refused_port(evidence: Evidence) -> Iterator[Detection]:
+    """Also report a wrong target port whose connections get no response, because a NetworkPolicy drops them."""
     pair = _get_both_directions(evidence)
-    if pair and pair[0].reason in ("refused", "reset"):
+    if pair is None:
+        return
+    for found, side in zip(pair, (evidence.destination, evidence.source), strict=True):
+        if side.wrong_target_port and found.failed == found.sent:
+            text = f"the public Service of {side.datacenter}'s gateway forwards to port {side.wrong_target_port}"
+            yield Detection(f"{text}, which the gateway's pods don't have", side.datacenter)
+    if pair[0].reason in ("refused", "reset") and not evidence.destination.wrong_target_port:
         there = evidence.destination.datacenter
         yield Detection(
             f"connections to the public address of {there}'s gateway fail ({pair[0].reason}), but the gateway is up"
@@ -240,7 +247,8 @@ CAUSES = (
         "network",
         "the load balancer of a mesh gateway refuses connections",
         "connections are refused or reset immediately",
-        "connections from the other cluster are refused or reset, but the gateway responds in its own cluster",
+        "connections from the other cluster are refused or reset, or the public Service has a wrong target port, but "
+        "the gateway responds in its own cluster",
         "check the load balancer's targets and health checks in the cloud console, then the Service: {kubectl} "
         "describe service meshkit-mesh-gateway",
         _detect_refused_port,

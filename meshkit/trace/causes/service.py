@@ -177,8 +177,11 @@ def _detect_error(evidence: Evidence) -> Iterator[Detection]:
     if not any(error in request.head for error in ENVOY_ERRORS):
         if _has_reached_service(evidence):
             yield Detection(text)
-    elif proxy and proxy.growth(*RECEIVED) and not proxy.is_busy("cluster.local_app.", "upstream_cx_total"):
-        yield Detection(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
+    elif proxy and proxy.growth(*RECEIVED):
+        has_counted = request.is_forwarded and proxy.growth("cluster.local_app.", f"upstream_rq_{request.status}")
+        is_certain = has_counted and evidence.destination.has_one_sidecar
+        if is_certain or not proxy.is_busy("cluster.local_app.", "upstream_cx_total"):
+            yield Detection(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
 
 
 def _detect_wrong_protocol(evidence: Evidence) -> Iterator[Detection]:
