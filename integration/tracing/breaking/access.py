@@ -72,7 +72,17 @@ def replication_stopped(world: World) -> Iterator[None]:
 @breakage("config_differs", "lookup", words=("service-defaults backend exists in",))
 def protocol_not_replicated(world: World) -> Iterator[None]:
     """Change the protocol while replication is stopped, so that only the primary's sidecar uses the new protocol."""
+    secondary = world.context.federation.secondaries[0].name
+
+    def count_errors() -> int:
+        return world.lab.kubectl(secondary, "-n", "consul", "logs", "consul-server-0").count("remote config entries")
+
+    before = count_errors()
     with replication_stopped(world):
+        # A blocking query that began with a valid token still replicates the next change.
+        world.config("service-defaults", "unused", Protocol="tcp")
+        world.wait_for(lambda: count_errors() > before, "a failed replication of config entries")
+        world.no_config("service-defaults", "unused")
         world.config("service-defaults", world.destination.name, Protocol="grpc")
         world.fails()
         yield
