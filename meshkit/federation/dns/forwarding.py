@@ -106,8 +106,8 @@ def create_commands(context: Context, dc: Datacenter, found: Configuration, *, e
     fields = {
         "context": shlex.quote(dc.context),
         "namespace": dc.namespace,
-        "cluster": cluster_name(dc.context) or "CLUSTER",
-        "region": mesh_discovery.detect_region(context, dc) or "REGION",
+        "cluster": shlex.quote(cluster_name(dc.context) or "CLUSTER"),
+        "region": shlex.quote(mesh_discovery.detect_region(context, dc) or "REGION"),
         "address": found.address or PLACEHOLDER,
         "values": shlex.quote(json.dumps({"corefile": found.enabled if enabled else found.disabled})),
         "block": zone.create_block(found.address or PLACEHOLDER),
