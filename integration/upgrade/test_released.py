@@ -1,0 +1,131 @@
+"""Test that the current code continues a federation of a released commit, and finds all its data."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from clusters import FIRST, SECOND
+from federation.mesh import Mesh, wait_for, writes
+from probes.seen import Series, results, wait_for_probes
+from released import COMMITS, Release, extract
+
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
+
+FIRST_RELEASE = COMMITS[0]
+"""This release has no backups, and another key for ``layers``."""
+
+PROBES = """
+probes:
+  - {{name: links, {layers}: all, every: 1s, timeout: 900ms}}
+  - {{name: page, http: {{url: "http://127.0.0.1:9100/health"}}, every: 1s}}
+  - {{name: daily, tcp: {{host: consul-server-api, port: 8501}}, from: [{source}], every: 24h}}
+"""
+ALLOWED = (f"mesh-probe-{FIRST}", "database")
+
+
+@dataclass(frozen=True)
+class Earlier:
+    """A federation that a released commit created, with the number of samples that this commit reported."""
+
+    mesh: Mesh
+    release: Release
+    sent: dict[Series, int]
+    backup: Path
+
+    @property
+    def passphrase(self) -> tuple[str, str]:
+        """Return the option with the backup's passphrase."""
+        return "--ca-passphrase-file", str(self.backup.with_name("passphrase"))
+
+
+@pytest.fixture(
+    params=[
+        pytest.param(commit, id=commit[:8], marks=() if commit == COMMITS[-1] else pytest.mark.breakages)
+        for commit in COMMITS
+    ]
+)
+def earlier(
+    request: pytest.FixtureRequest, unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Earlier]:
+    """Let a released commit federate, run scheduled probes and a CronJob, and make a backup."""
+    mesh, folder = unfederated, tmp_path_factory.mktemp("earlier")
+    release = extract(request.param, tmp_path_factory.mktemp("release"))
+    found = Earlier(mesh, release, {}, folder / "mesh.backup")
+
+    def run(*arguments: str) -> str:
+        return release.meshkit(*arguments, environment=mesh.lab.environment)
+
+    try:
+        run("federate", *mesh.names)
+        run("allow", *ALLOWED)
+        key = "ladder" if release.commit == FIRST_RELEASE else "layers"
+        (folder / "probes.yaml").write_text(PROBES.format(layers=key, source=FIRST))
+        run("probe", "schedule", "-f", str(folder / "probes.yaml"), "--yes")
+        run_job(mesh, "before")
+        if release.commit != FIRST_RELEASE:
+            (folder / "passphrase").write_text("correct horse battery staple")
+            run("backup", str(found.backup), *found.passphrase)
+        report = release.meshkit(
+            "probe", "results", "--since", "2h", "--output", "json", environment=mesh.lab.environment, check=False
+        )
+        found.sent.update({(s["from"], s["to"], s["probe"]): s["sent"] for s in json.loads(report)["series"]})
+        yield found
+    finally:
+        mesh.destroy()
+
+
+def test_current_code_continues_federation(earlier: Earlier) -> None:
+    mesh = earlier.mesh
+    identity = mesh.identity()
+    assert {(source, probe) for source, _, probe in earlier.sent} >= {
+        (FIRST, "daily"),
+        *((name, probe) for name in mesh.names for probe in ("page", "network", "mesh")),
+    }
+    check_schedule_and_results(earlier)  # the agents still run the released code
+
+    mesh.federate()
+
+    assert mesh.identity() == identity
+    assert writes(mesh.federate("--dry-run")) == []
+    check_schedule_and_results(earlier)
+    check_probes_continue(mesh)
+    assert (*ALLOWED, "allow") in mesh.intentions()
+    assert mesh.elsewhere(earlier.backup.with_name("state")).intentions() == mesh.intentions()
+    if earlier.release.commit != FIRST_RELEASE:
+        mesh.meshkit("intentions", "delete", *ALLOWED)
+        mesh.meshkit("restore", str(earlier.backup), "--yes", *earlier.passphrase)
+        assert (*ALLOWED, "allow") in mesh.intentions()
+
+
+def check_schedule_and_results(earlier: Earlier) -> None:
+    """Check that the current code shows the whole schedule, and all samples that the released commit showed."""
+    listed = json.loads(earlier.mesh.meshkit("probe", "schedule", "list", "--output", "json").stdout)
+    names = {datacenter: [entry["name"] for entry in entries] for datacenter, entries in listed.items()}
+    assert names == {FIRST: ["links", "page", "daily"], SECOND: ["links", "page"]}
+    now = results(earlier.mesh)
+    assert now.document["missing"] == {}
+    assert {series: sent for series, sent in earlier.sent.items() if now.sent.get(series, 0) < sent} == {}
+
+
+def check_probes_continue(mesh: Mesh) -> None:
+    """Check that the new agents run the old schedule, and that each sample of the old CronJob counts once."""
+    before = results(mesh).sent
+    wait_for_probes(mesh)
+    run_job(mesh, "after")
+    after = results(mesh).sent
+    assert [series for series in before if after[series] <= before[series]] == []
+    (daily,) = (series for series in before if series[2] == "daily")
+    assert after[daily] - before[daily] == 20
+
+
+def run_job(mesh: Mesh, name: str) -> None:
+    """Run the CronJob now, and only now. Wait until it has stored its results."""
+    mesh.kubectl(FIRST, "patch", "cronjob/mesh-probe-daily", "-p", '{"spec": {"suspend": true}}')
+    mesh.kubectl(FIRST, "create", "job", name, "--from=cronjob/mesh-probe-daily")
+    state = ("get", "job", name, "-o", "jsonpath={.status.succeeded}{.status.failed}")
+    wait_for(lambda: bool(mesh.kubectl(FIRST, *state)), f"the end of job {name}")
+    mesh.kubectl(FIRST, "delete", "job", name)

@@ -1,0 +1,59 @@
+"""List the released commits, and run their code from the repository's history."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+COMMITS = ("5451f624f575210002cf0d7b058e44c48b879c64", "c66bb24f879d23f9f7288277d2e0190d952672ef")
+"""All released commits, oldest first. Add the commit of each new release."""
+
+REPOSITORY = Path(__file__).parents[1]
+MAIN = "from meshkit.cli.app import main; main()"
+
+
+@dataclass(frozen=True)
+class Release:
+    """The source code of a released commit."""
+
+    commit: str
+    folder: Path
+
+    def python(
+        self, program: str, *arguments: str, environment: Mapping[str, str] = os.environ, check: bool = True
+    ) -> str:
+        """Run a program that imports this release as ``meshkit``, and return its output."""
+        done = subprocess.run(
+            [sys.executable, "-c", program, *arguments],
+            cwd=self.folder,  # with -c, Python imports from this directory first
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            encoding="utf-8",
+            check=False,
+        )
+        shown = f"{self.commit[:8]} {' '.join(arguments)}:\n{done.stdout}{done.stderr}"
+        assert not check or done.returncode == 0, shown
+        return done.stdout
+
+    def meshkit(self, *arguments: str, environment: Mapping[str, str] = os.environ, check: bool = True) -> str:
+        """Run the release's command line, and return its output."""
+        return self.python(MAIN, *arguments, environment=environment, check=check)
+
+
+def extract(commit: str, folder: Path) -> Release:
+    """Write a commit's files into an empty directory."""
+    archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=False)
+    assert archive.returncode == 0, (
+        f"the repository's history lacks the released commit {commit}. "
+        f"Use a full clone, or run: git fetch --unshallow\n{archive.stderr.decode(errors='replace')}"
+    )
+    subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
+    release = Release(commit, folder)
+    imported = release.python("import meshkit; print(meshkit.__file__)")
+    assert Path(imported.strip()).is_relative_to(folder.resolve()), f"Python imports meshkit from {imported}"
+    return release
