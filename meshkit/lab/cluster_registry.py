@@ -7,19 +7,31 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
-from meshkit.errors import UsageError
+from meshkit import formats
+from meshkit.errors import MeshkitError, UsageError
 from meshkit.lab.topology import MAX_NODES, Node, lab_folder
 
 
 def list_clusters() -> tuple[Node, ...]:
     """Return all clusters, including clusters that are still starting, oldest first."""
+    path = _file()
+    with suppress(FileNotFoundError):
+        formats.LAB.check(_format_file().read_bytes(), str(path))
     try:
-        entries = json.loads(_file().read_text())
+        entries = json.loads(path.read_bytes())
+        nodes = tuple(Node(name, *(entry if isinstance(entry, list) else [entry])) for name, entry in entries.items())
+        if all(1 <= n.index <= MAX_NODES for n in nodes):
+            return nodes
     except FileNotFoundError:
         return ()
-    return tuple(Node(name, *(entry if isinstance(entry, list) else [entry])) for name, entry in entries.items())
+    except (ValueError, TypeError, AttributeError, RecursionError):
+        pass
+    raise MeshkitError(
+        f"{path} is damaged", hint='correct the file, which maps each cluster to its number: {"aks": 1, "eks": 2}'
+    )
 
 
 def find(name: str) -> Node:
@@ -67,11 +79,19 @@ def _save(nodes: Sequence[Node]) -> None:
     path = _file()
     if not nodes:
         path.unlink(missing_ok=True)
+        _format_file().unlink(missing_ok=True)
         return
     path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_suffix(".partial")
-    partial.write_text(json.dumps({n.name: [n.index, n.creator] if n.creator else n.index for n in nodes}))
-    partial.replace(path)
+    entries = {n.name: [n.index, n.creator] if n.creator else n.index for n in nodes}
+    for file, content in ((_format_file(), formats.LAB.version), (path, entries)):
+        partial = path.with_suffix(".partial")
+        partial.write_text(json.dumps(content))
+        partial.replace(file)
+
+
+def _format_file() -> Path:
+    """Return the file with the format's version. In the list itself, older releases would take it for a cluster."""
+    return _file().with_suffix(".format")
 
 
 def _file() -> Path:

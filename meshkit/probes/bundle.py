@@ -24,7 +24,7 @@ EPOCH = (1980, 1, 1, 0, 0, 0)
 """The earliest time that a zip file can store."""
 
 PACKAGES = {
-    "meshkit": ("__init__.py", "errors.py", "probes/**/*.py"),
+    "meshkit": ("__init__.py", "errors.py", "formats.py", "redaction/*.py", "probes/**/*.py"),
     "h2": ("**/*.py",),
     "hpack": ("**/*.py",),
     "hyperframe": ("**/*.py",),

@@ -15,6 +15,9 @@ DEFAULT_INTERVAL_S = 10.0
 MIN_S, MAX_S = 1e-5, 7 * 86400.0
 """Minimum and maximum of intervals and timeouts in seconds."""
 
+OPTIONAL_FIELDS = frozenset({"matches", "redirects"})
+"""Fields of targets that some released agents refuse. JSON contains them only if they are set."""
+
 
 class ProbeTarget(Protocol):
     """The settings of one mechanism, in a frozen dataclass of JSON values."""
@@ -40,9 +43,14 @@ class Series:
     service: str
     probe: str
 
+    @property
+    def target(self) -> str:
+        """The destination and the service. Addresses outside the mesh have the same name in both."""
+        return self.service if self.destination == self.service else f"{self.destination}/{self.service}"
+
     def __str__(self) -> str:
         """Return the series as text for users."""
-        return f"{self.source} to {self.destination}/{self.service}: {self.probe}"
+        return f"{self.source} to {self.target}: {self.probe}"
 
 
 @dataclass(frozen=True)
@@ -58,11 +66,12 @@ class Probe:
 
     def as_json(self) -> dict[str, Any]:
         """Return the probe as a JSON object."""
+        target = asdict(self.target)  # type: ignore[call-overload]
         return {
             "id": self.id,
             "series": asdict(self.series),
             "mechanism": self.target.mechanism,
-            "target": asdict(self.target),  # type: ignore[call-overload]
+            "target": {key: value for key, value in target.items() if value or key not in OPTIONAL_FIELDS},
             "interval_s": self.interval_s,
             "timeout_s": self.timeout_s,
             "expect": list(self.expect),

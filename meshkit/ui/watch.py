@@ -16,7 +16,7 @@ from typing import Any
 
 from meshkit.consul.config_entries import Intention
 from meshkit.consul.names import AGENT_PORT
-from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.errors import MeshkitError, NotFoundError, UnreachableError
 from meshkit.federation import observe
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.config_entries import service_intentions
@@ -24,6 +24,7 @@ from meshkit.federation.context import Context
 from meshkit.federation.drift import list_differences
 from meshkit.federation.probing import mesh_discovery, sources
 from meshkit.model import Datacenter, DatacenterState
+from meshkit.probes.agent.recent import COLUMNS, RecentSeries
 from meshkit.probes.layers import LAYERS, MESH
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
@@ -130,7 +131,7 @@ class Watcher:
     def read_path(self, source: str, destination: str, since_s: float) -> ProbeReport:
         """Return the results of one path in the last ``since_s`` seconds."""
         dc = next(dc for dc in self._context.federation.datacenters if dc.name == source)
-        windows = [w for w in self._read_windows(dc, since_s, f"&to={destination}") if w.series.probe in LAYERS]
+        windows = [w for w in self._read_windows(dc, since_s, to=destination) if w.series.probe in LAYERS]
         found = {name: self._world.clusters[name].region for name in (source, destination)}
         floors = mesh_discovery.get_min_rtts({name: region for name, region in found.items() if region})
         now = self._world.now()
@@ -169,7 +170,10 @@ class Watcher:
             return observe.read_datacenter(self._context, dc, neighbor)
 
     def _read_results(self, dc: Datacenter) -> AgentResults:
-        found = AgentResults.parse(self._ask_agent(dc, "/recent"), self._world.now())
+        try:
+            found = AgentResults.parse(self._ask_agent(dc, "/recent"), self._world.now())
+        except NotFoundError:
+            found = AgentResults.parse(_convert_view(self._ask_agent(dc, "/view")), self._world.now())
         return evaluate_paths(dc.name, found, self._world.clusters[dc.name].history.value or {})
 
     def _read_history(self, dc: Datacenter) -> Mapping[str, History]:
@@ -180,7 +184,7 @@ class Watcher:
         windows = defaultdict(list)
         if self._is_grouped:
             return self._read_group_history(dc, layer)
-        for summary in self._read_windows(dc, DAY_S, f"&probe={layer}"):
+        for summary in self._read_windows(dc, DAY_S, probe=layer):
             windows[summary.series.destination].append(summary)
         return {name: History.create(found) for name, found in windows.items()}
 
@@ -191,14 +195,17 @@ class Watcher:
             if self._stopped.wait(1.0):
                 return {}
         names = choose_destinations(self._world.clusters, dc.name)
-        found = {name: self._read_windows(dc, DAY_S, f"&probe={layer}&to={name}") for name in names}
+        found = {name: self._read_windows(dc, DAY_S, probe=layer, to=name) for name in names}
         return {name: replace(History.create(windows), windows=()) for name, windows in found.items() if windows}
 
-    def _read_windows(self, dc: Datacenter, since_s: float, query: str) -> list[Summary]:
-        """Return an agent's results of the last ``since_s`` seconds."""
+    def _read_windows(self, dc: Datacenter, since_s: float, *, probe: str = "", to: str = "") -> list[Summary]:
+        """Return an agent's results of the last ``since_s`` seconds, optionally of one probe or destination."""
+        query = "".join(f"&{name}={value}" for name, value in (("probe", probe), ("to", to)) if value)
         document = self._ask_agent(dc, f"/results?since={self._world.now() - since_s:.0f}{query}")
         try:
-            return [Summary.from_json(window) for window in document["windows"]]
+            windows = map(Summary.from_json, document["windows"])
+            # Agents with results format 0 ignore the query.
+            return [w for w in windows if probe in ("", w.series.probe) and to in ("", w.series.destination)]
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise UnreachableError("can't parse the response of the probe agent", scope=dc.name) from error
 
@@ -207,9 +214,20 @@ class Watcher:
         pod = self._pods.pop(dc.name, "") or sources.find_agent_pod(self._context, dc)
         status, body = self._context.kube[dc.name].pod_get(pod, dc.namespace, AGENT_PORT, path)
         if status != HTTPStatus.OK:
-            raise UnreachableError(f"the probe agent returned HTTP status {status}", scope=dc.name)
+            kind = NotFoundError if status == HTTPStatus.NOT_FOUND else UnreachableError
+            raise kind(f"the probe agent returned HTTP status {status}", scope=dc.name)
         self._pods[dc.name] = pod
         try:
             return json.loads(body)
         except ValueError as error:
             raise UnreachableError("can't parse the response of the probe agent", scope=dc.name) from error
+
+
+def _convert_view(view: Any) -> dict[str, Any]:
+    """Return the page ``/recent`` for an agent that has only ``/view``, with the latest window of each series."""
+    recent = RecentSeries()
+    try:
+        recent.add([replace(Summary.from_json(window), begin=view["now"]) for window in view["windows"]])
+        return {"now": view["now"], "columns": COLUMNS, "rows": list(recent.get_rows(()))}
+    except (KeyError, TypeError, ValueError, AttributeError) as error:
+        raise UnreachableError("can't parse the response of the probe agent") from error

@@ -15,6 +15,7 @@ release: {{ .Release.Name }}
 {{- define "schedule.job" -}}
 {{- $values := .root.Values -}}
 {{- dict
+  "format" 1
   "probes" .job.probes
   "count" (int .job.count)
   "identity" (dict

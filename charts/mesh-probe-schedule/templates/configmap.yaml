@@ -4,6 +4,7 @@ metadata:
   name: {{ .Release.Name }}
   namespace: {{ .Release.Namespace }}
   labels: {{- include "schedule.labels" . | nindent 4 }}
+  annotations: {meshkit.dev/format: "1"}
 data:
   probes.json: {{ dict "probes" .Values.probes "window_s" .Values.windowSeconds | toJson | quote }}
   wanted.json: {{ .Values.wanted | quote }}

@@ -116,6 +116,7 @@ capabilities: {drop: [ALL]}
 {{- $_ := set $peers .datacenter (printf "http://127.0.0.1:%d/recent" (int .port)) -}}
 {{- end -}}
 {{- dict
+  "format" 1
   "source" .Values.datacenter
   "federation" .Values.agent.federation
   "listen" (include "probe.agentPort" . | int)

@@ -17,6 +17,7 @@ from meshkit.federation.preflight import cluster_facts
 from meshkit.federation.preflight.cluster_facts import Marker
 from meshkit.federation.state.shared_state import TIMEOUT_S
 from meshkit.federation.state.state_directory import FederationIdentity
+from meshkit.formats import NewerVersionError
 from meshkit.model import Federation
 
 Markers = dict[str, Marker]
@@ -62,7 +63,7 @@ def search(
 
     Ignore clusters that can't be read. Datacenters whose clusters were not found have an empty context.
     """
-    markers = _read_markers(open_cluster, contexts, namespace)[0]
+    markers, errors = _read_markers(open_cluster, contexts, namespace)
     named = {
         context: marker
         for context, marker in markers.items()
@@ -71,6 +72,9 @@ def search(
     if len({marker.federation_id for marker in named.values()}) > 1:
         listed = ", ".join(f"{marker.federation} ({context})" for context, marker in named.items())
         raise UsageError(f"found several federations: {listed}", hint="choose one with --federation NAME or --context")
+    newer = [error for error in errors.values() if isinstance(error, NewerVersionError)]
+    if newer and not named:
+        raise newer[0]
     return _combine(named) if named else None
 
 

@@ -7,6 +7,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from meshkit import formats
 from meshkit.backends.base import Manifest
 from meshkit.consul import gateway, names
 from meshkit.federation.state.secrets import FederationSecrets
@@ -44,12 +45,16 @@ def create_marker(federation: Federation, datacenter: Datacenter, federation_id:
         "ca_fingerprint": ca_fingerprint,
     }
     text = json.dumps(content, sort_keys=True)  # indenting 200 datacenters for each datacenter would take seconds
-    return _object("ConfigMap", FEDERATION_CONFIGMAP, datacenter) | {"data": {"federation.json": text}}
+    marker = _object("ConfigMap", FEDERATION_CONFIGMAP, datacenter) | {"data": {"federation.json": text}}
+    marker["metadata"]["annotations"] = formats.MARKER.annotations
+    return marker
 
 
 def create_state_secret(name: str, datacenter: Datacenter, files: Mapping[str, bytes]) -> Manifest:
     """Return a Secret with files of the state directory."""
-    return _secret(name, datacenter, {file: content.decode() for file, content in files.items()})
+    secret = _secret(name, datacenter, {file: content.decode() for file, content in files.items()})
+    secret["metadata"]["annotations"] = formats.STATE.annotations
+    return secret
 
 
 def create_lease(primary: Datacenter, spec: Manifest) -> Manifest:

@@ -52,6 +52,15 @@ def create_config_maps(context: Context, datacenter: Datacenter, values: Mapping
                 kube.apply(_create_config_map(name, datacenter, {"app": "mesh-probe", "component": component}))
 
 
+def ensure_archive(context: Context, datacenter: Datacenter) -> str:
+    """Return the name of the ConfigMap with this version's program. Create the ConfigMap if it is missing."""
+    kube = context.kube[datacenter.name]
+    held = kube.list_metadata("ConfigMap", datacenter.namespace, selector=ARCHIVE_SELECTOR)
+    if all(metadata["name"] != get_archive_name() for metadata in held):
+        kube.apply(_create_archive(datacenter))
+    return get_archive_name()
+
+
 def delete_old_archives(context: Context, datacenter: Datacenter) -> None:
     """Delete ConfigMaps with the agent's program from earlier versions, unless a CronJob uses them."""
     kube, keep = context.kube[datacenter.name], {get_archive_name()}

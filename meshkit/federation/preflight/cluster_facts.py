@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 
+from meshkit import formats
 from meshkit.backends.base import Clock, Kube, Manifest, Permission, Ref
 from meshkit.consul import gateway
 from meshkit.consul.images import get_server_version
@@ -224,6 +225,7 @@ def read_marker(kube: Kube, namespace: str) -> Marker | None:
     found = kube.get(Ref("ConfigMap", FEDERATION_CONFIGMAP, namespace))
     if found is None:
         return None
+    formats.MARKER.check_object(found, "ConfigMap", kube.context)
     try:
         content = json.loads(found["data"]["federation.json"])
         layout = tuple(Datacenter.from_json({"context": "", **entry}) for entry in content["datacenters"])

@@ -15,6 +15,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from meshkit import formats
 from meshkit.backends.base import Manifest, Ref
 from meshkit.consul import values
 from meshkit.consul.intention_owners import SCHEDULE, Owner
@@ -30,11 +31,13 @@ from meshkit.probes import expect
 from meshkit.probes.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.probe import Probe, parse_probe
-from meshkit.probes.probe_spec import CRON_JOB_FROM_S, ProbeSpec
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, ProbeSpec
 
 TASK = "schedule"
 JOB_COUNT, JOB_INTERVAL_S = 20, 1.0
 MINUTES_PER_HOUR, HOURS_PER_DAY = 60, 24
+OLD_KEYS, OLD_KINDS = {"rungs": "layers"}, {"ladder": LAYER_PROBES}
+"""Today's names for the keys and kinds in schedule format 0."""
 
 
 @dataclass(frozen=True)
@@ -56,6 +59,7 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
 
     def install(dc: Datacenter) -> None:
         release = wished[dc.name]
+        _read_config_map(context, dc)  # don't replace a schedule of a newer format
         holding = (
             temporary_intentions.replace_pairs(context, resolved.pairs, Owner(SCHEDULE))
             if dc == primary
@@ -65,6 +69,8 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
             if release is None:
                 context.helm(dc.name).uninstall(SCHEDULE_RELEASE, dc.namespace)
                 return
+            if release.values["jobs"]:
+                probe_agent.ensure_archive(context, dc)
             releases.install(context, TASK, dc, release)
             pending = partial(_find_agent_problem, context, dc)
             context.wait(
@@ -76,7 +82,7 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
 
 def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None:
     """Make a datacenter's scheduled requests to its Consul servers trust these CA certificates."""
-    if context.kube[dc.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace)) is None:
+    if _read_config_map(context, dc) is None:
         return
     found = deepcopy(dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)))
     probes = [probe for part in (found, *found.get("jobs", ())) for probe in part.get("probes", ())]
@@ -84,6 +90,8 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
     for target in requests:
         target["roots"] = trusted
     if requests:
+        if found.get("jobs"):  # an older program can't read the configuration that this chart writes
+            found["archive"] = probe_agent.ensure_archive(context, dc)
         releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, charts.get_schedule_chart(), found))
 
 
@@ -93,6 +101,8 @@ def read_schedules(context: Context) -> dict[str, InstalledSchedule]:
     def read(dc: Datacenter) -> InstalledSchedule | None:
         try:
             found = _read_config_maps(context, dc)
+        except formats.NewerVersionError:
+            raise
         except MeshkitError:
             return None
         return _parse_schedule(dc, *found)
@@ -200,13 +210,17 @@ def _find_agent_problem(context: Context, dc: Datacenter) -> str:
     return "" if status == HTTPStatus.OK else f"the probe agent is unhealthy: HTTP status {status}"
 
 
+def _read_config_map(context: Context, dc: Datacenter) -> Manifest | None:
+    """Return the ConfigMap with the schedule. Raise MeshkitError if it has a newer format."""
+    found = context.kube[dc.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace))
+    formats.SCHEDULE.check_object(found, "ConfigMap", dc.name)
+    return found
+
+
 def _read_config_maps(context: Context, dc: Datacenter) -> tuple[Manifest | None, Manifest | None]:
     """Return the ConfigMaps of the agent and of the CronJobs."""
-    kube = context.kube[dc.name]
-    return (
-        kube.get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace)),
-        kube.get(Ref("ConfigMap", f"{SCHEDULE_RELEASE}-jobs", dc.namespace)),
-    )
+    jobs = Ref("ConfigMap", f"{SCHEDULE_RELEASE}-jobs", dc.namespace)
+    return _read_config_map(context, dc), context.kube[dc.name].get(jobs)
 
 
 def _parse_schedule(dc: Datacenter, found: Manifest | None, jobs: Manifest | None) -> InstalledSchedule | None:
@@ -229,5 +243,7 @@ def _parse_schedule(dc: Datacenter, found: Manifest | None, jobs: Manifest | Non
 
 
 def _parse_spec(entry: Mapping[str, Any]) -> ProbeSpec:
-    values: dict[str, Any] = {key: tuple(value) if isinstance(value, list) else value for key, value in entry.items()}
-    return ProbeSpec(**values)
+    renamed = {OLD_KEYS.get(key, key): value for key, value in entry.items()}
+    values: dict[str, Any] = {key: tuple(value) if isinstance(value, list) else value for key, value in renamed.items()}
+    spec = ProbeSpec(**values)
+    return replace(spec, kind=OLD_KINDS.get(spec.kind, spec.kind))

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
+from meshkit import formats
 from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.errors import ConflictError, MeshkitError
 from meshkit.federation.concurrent_calls import call_all
@@ -25,7 +26,6 @@ from meshkit.federation.state.state_directory import (
     IDENTITY,
     SECRETS,
     FederationIdentity,
-    NewerVersionError,
     State,
     create_conflict_error,
     has_key,
@@ -58,17 +58,23 @@ def read(kube: Kube, namespace: str) -> Copy | None:
     found = kube.get(Ref("Secret", manifests.STATE_SECRET, namespace))
     if found is None:
         return None
+    formats.STATE.check_object(found, "Secret", kube.context)
     try:
         files = {name: base64.b64decode(content) for name, content in found["data"].items() if name in FILES}
         _refuse_unencrypted_key(kube, namespace, manifests.STATE_SECRET, files.get(AUTHORITY, b""))
         return Copy(FederationIdentity.parse(files[IDENTITY]), files, str(found["metadata"]["resourceVersion"]))
-    except DAMAGE as error:
-        raise MeshkitError(
-            f"Secret {manifests.STATE_SECRET} is damaged",
-            hint="delete the Secret, then run meshkit federate on a machine that has the state directory: "
-            f"{kubectl(kube.context, namespace)} delete secret {manifests.STATE_SECRET}",
-            scope=kube.context,
-        ) from error
+    except DAMAGE:
+        # Don't chain the exception, because it can contain the Secret's content.
+        raise _create_damage_error(kube, namespace, manifests.STATE_SECRET, "meshkit federate") from None
+
+
+def _create_damage_error(kube: Kube, namespace: str, secret: str, command: str) -> MeshkitError:
+    return MeshkitError(
+        f"Secret {secret} is damaged",
+        hint=f"delete the Secret, then run {command} on a machine that has the state directory: "
+        f"{kubectl(kube.context, namespace)} delete secret {secret}",
+        scope=kube.context,
+    )
 
 
 def _refuse_unencrypted_key(kube: Kube, namespace: str, secret: str, authority: bytes) -> None:
@@ -133,11 +139,15 @@ def publish_everywhere(context: Context) -> None:
 
 
 def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manifest]:
-    """Yield the ConfigMap that marks the cluster as part of the federation, and the cluster's copy of the state."""
+    """Yield the ConfigMap that marks the cluster as part of the federation, and the cluster's copy of the state.
+
+    Raise MeshkitError if the cluster has a copy that can't be read, so that it isn't overwritten.
+    """
     identity, certificate = context.state.identity(), context.state.ca_certificate()
     if identity is None or certificate is None:
         raise create_conflict_error()
     yield manifests.create_marker(context.federation, datacenter, identity.id, inspect.inspect(certificate).fingerprint)
+    read(context.kube[datacenter.name], datacenter.namespace)
     files = context.state.shared_files(identity, primary=datacenter.primary)
     yield manifests.create_state_secret(manifests.STATE_SECRET, datacenter, files)
 
@@ -180,6 +190,7 @@ def _claim(context: Context, identity: FederationIdentity) -> None:
 def share_ca_key(context: Context, content: bytes) -> None:
     """Store the CA with its encrypted key in the primary's cluster. ``content`` comes from ``State.export_ca``."""
     primary = context.federation.primary
+    _read_ca_key(primary, lambda dc: context.kube[dc.name])  # don't overwrite a key that can't be read
     secret = manifests.create_state_secret(manifests.CA_KEY_SECRET, primary, {AUTHORITY: content})
     context.kube[primary.name].apply(secret)
 
@@ -240,7 +251,12 @@ def _read_ca_key(primary: Datacenter, open_cluster: Open) -> bytes:
     """
     kube = open_cluster(primary)
     found = kube.get(Ref("Secret", manifests.CA_KEY_SECRET, primary.namespace))
-    content = base64.b64decode(found["data"][AUTHORITY]) if found else b""
+    formats.STATE.check_object(found, "Secret", kube.context)
+    try:
+        content = base64.b64decode(found["data"][AUTHORITY]) if found else b""
+    except DAMAGE:
+        command = "meshkit federate --share-ca-key"
+        raise _create_damage_error(kube, primary.namespace, manifests.CA_KEY_SECRET, command) from None
     _refuse_unencrypted_key(kube, primary.namespace, manifests.CA_KEY_SECRET, content)
     return content
 
@@ -272,6 +288,6 @@ def _read_copies(datacenters: Iterable[Datacenter], open_cluster: Open) -> dict[
 
     copies, errors = call_all({dc.name: partial(read_from, dc) for dc in datacenters}, TIMEOUT_S)
     for error in errors.values():
-        if isinstance(error, NewerVersionError):
+        if isinstance(error, formats.NewerVersionError):
             raise error
     return copies

@@ -8,8 +8,10 @@ Deleted files are not overwritten, because that has no effect on journaling file
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+import shlex
 import uuid
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -22,6 +24,7 @@ from typing import Any, Self
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
+from meshkit import formats
 from meshkit.errors import MeshkitError
 from meshkit.federation.state.private_folder import PrivateFolder
 from meshkit.federation.state.secrets import TOKEN_NAMES, FederationSecrets
@@ -32,14 +35,10 @@ from meshkit.pki.material import GossipKey, PrivateKey, Token
 from meshkit.pki.profiles import CertProfile
 
 IDENTITY, AUTHORITY, SECRETS, LEASE = "federation.json", "authority.pem", "secrets.json", "lease"
-BACKUPS, LEAVING = "backups", "leaving-"
+BACKUPS, LEAVING, FORMAT = "backups", "leaving-", "format"
 KEY_BEGIN, ENCRYPTED = "-----BEGIN PRIVATE KEY-----", b"-----BEGIN ENCRYPTED PRIVATE KEY-----"
-DAMAGE = (ValueError, KeyError, TypeError, AttributeError)
+DAMAGE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 """Exceptions that damaged files cause."""
-
-
-class NewerVersionError(MeshkitError):
-    """A newer version of meshkit changed the federation. This version could undo some of the changes."""
 
 
 def has_key(authority: bytes) -> bool:
@@ -68,14 +67,14 @@ class FederationIdentity:
         # Files from before there were copies in the clusters have no generation.
         found, generation, entries = str(uuid.UUID(data.pop("id"))), data.pop("generation", 1), data.pop("datacenters")
         for part, kind in ((data, Federation), *((entry, Datacenter) for entry in entries)):
-            if unknown := part.keys() - {field.name for field in fields(kind)}:
-                raise NewerVersionError(
-                    f"a newer version of meshkit changed the federation (unknown key {min(unknown)})",
-                    hint="install the newest version of meshkit",
+            if part.keys() - {field.name for field in fields(kind)}:
+                raise formats.NewerVersionError(
+                    f"a newer version of meshkit changed the federation ({IDENTITY} has an unknown key)",
+                    hint=formats.UPGRADE_HINT,
                 )
         datacenters = tuple(Datacenter.from_json(entry) for entry in entries)
         if [dc.primary for dc in datacenters].count(True) != 1:
-            raise ValueError(datacenters)
+            raise ValueError("expected one primary")
         return cls(found, Federation(datacenters=datacenters, **_convert_chart(data)), int(generation))
 
     def dump(self) -> bytes:
@@ -107,7 +106,8 @@ def known() -> tuple[str, ...]:
     try:
         return tuple(sorted(file.parent.name for file in folder.glob(f"*/{IDENTITY}")))
     except OSError as error:
-        raise MeshkitError(f"can't read {folder}: {error.strerror}", hint=f"check the path: ls -ld {folder}") from error
+        hint = f"check the path: ls -ld {shlex.quote(str(folder))}"
+        raise MeshkitError(f"can't read {folder}: {error.strerror}", hint=hint) from error
 
 
 def _get_certificate_file(datacenter: str) -> str:
@@ -119,6 +119,19 @@ def _convert_chart(data: Mapping[str, Any]) -> dict[str, Any]:
     if data["chart"] in ("", LIGHT_CHART, OFFICIAL_CHART):
         return dict(data)
     return {**data, "chart": OFFICIAL_CHART, "chart_path": data["chart"]}
+
+
+def _is_readable(name: str, content: bytes) -> bool:
+    """Return whether a file is undamaged. Server certificates always count as such, because they can be reissued."""
+    try:
+        if name == AUTHORITY:
+            x509.load_pem_x509_certificates(content)
+            return content.count(b"-----BEGIN ") == content.count(b"-----END ")
+        if name in (IDENTITY, SECRETS):
+            (FederationIdentity if name == IDENTITY else FederationSecrets).parse(content)
+    except (MeshkitError, *DAMAGE):
+        return False
+    return True
 
 
 class State:
@@ -143,8 +156,8 @@ class State:
             return None
         try:
             return FederationIdentity.parse(content)
-        except DAMAGE as error:
-            raise self._create_error(IDENTITY) from error
+        except DAMAGE:
+            raise self._create_error(IDENTITY) from None
 
     def authority(self) -> Authority | None:
         """Return the CA with its key, or None if there is no CA.
@@ -183,8 +196,8 @@ class State:
             return None
         try:
             found = x509.load_pem_x509_certificates(content)
-        except ValueError as error:
-            raise self._create_error(AUTHORITY) from error
+        except ValueError:
+            raise self._create_error(AUTHORITY) from None
         return "".join(each.public_bytes(serialization.Encoding.PEM).decode() for each in found)
 
     def export_ca(self, passphrase: bytes) -> bytes:
@@ -221,7 +234,6 @@ class State:
         try:
             return FederationSecrets.parse(content)
         except (MeshkitError, *DAMAGE):
-            # Don't chain the exception, because JSON errors contain the whole text.
             raise self._create_error(SECRETS) from None
 
     def server_certificate(self, datacenter: str) -> tuple[str, PrivateKey] | None:
@@ -283,6 +295,7 @@ class State:
 
     def remove(self) -> None:
         """Delete the directory. The identity is deleted last, so that an interrupted removal can be repeated."""
+        self._check_format()
         self._newer.clear()
         PrivateFolder(self.path / BACKUPS).remove(last="")
         self._folder.remove(last=IDENTITY)
@@ -312,7 +325,7 @@ class State:
 
     def lease_holder(self) -> str:
         """Return the name under which the last run held the federation's lease, or an empty string."""
-        return (self._folder.read(LEASE) or b"").decode()
+        return (self._folder.read(LEASE) or b"").decode(errors="replace")
 
     def save_lease_holder(self, name: str) -> None:
         """Save the name under which this run holds the federation's lease."""
@@ -333,22 +346,34 @@ class State:
         Raise MeshkitError if another run changed the federation after this run read it.
         """
         with self._folder.locked(f"federation {self._name}"):
+            self._check_format()
             if self._last_identity not in ((), (self._folder.read(IDENTITY),)):
                 raise create_conflict_error()
             for name, content in tuple(self._newer.items()) if self.is_confirmed else ():
                 self._write(name, content)
             yield
 
+    def _check_format(self) -> None:
+        formats.STATE.check(self._folder.read(FORMAT), f"the state directory {self.path}")
+
     def _read(self, name: str) -> bytes | None:
+        self._check_format()
         return self._newer[name] if name in self._newer else self._folder.read(name)
 
     def _write(self, name: str, content: bytes) -> None:
+        """Save a file. If it replaces a damaged file, keep that one under another name."""
+        self._check_format()
+        if (old := self._folder.read(name)) and not _is_readable(name, old):
+            self._folder.write(f"{name}.damaged-{hashlib.sha256(old).hexdigest()[:8]}", old)
+        if self._folder.read(FORMAT) is None:
+            self._folder.write(FORMAT, f"{formats.STATE.version}\n".encode())
         self._folder.write(name, content)
         self._newer.pop(name, None)
         if name == IDENTITY:
             self._last_identity = (content,)
 
     def _create_error(self, name: str) -> MeshkitError:
+        """Return the error for a damaged file. Raise it ``from None``, because parsers' errors quote the file."""
         return MeshkitError(
             f"{self.path / name} is damaged",
             hint="restore the file from a backup of the state directory",

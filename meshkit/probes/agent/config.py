@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from meshkit import formats
 from meshkit.errors import UsageError
 from meshkit.probes.reasons import format_one_line
 
@@ -83,12 +84,17 @@ class JobConfig:
 
 
 SECTIONS = {"kubernetes": ConfigMapSource, "identity": CertificateSource, "otlp": Otlp}
+UNUSED_JOB_KEYS = ("source", "federation")
+"""Keys that a job's configuration has only in format 0."""
 
 
 def load_config(path: Path, kind: type[Any]) -> Any:
-    """Read a ``Config`` or ``JobConfig`` from a file. Raise UsageError if the file is invalid."""
+    """Read a ``Config`` or ``JobConfig`` from a file. Raise MeshkitError if the file is invalid or too new."""
     try:
         given = json.loads(path.read_bytes())
+        formats.AGENT_CONFIG.check(given.pop("format", None), str(path))
+        if kind is JobConfig:
+            given = {key: value for key, value in given.items() if key not in UNUSED_JOB_KEYS}
         return kind(**given | {name: section(**given[name]) for name, section in SECTIONS.items() if given.get(name)})
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise UsageError(format_one_line(f"can't read {path}: {error}")) from error

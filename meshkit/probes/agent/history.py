@@ -45,6 +45,11 @@ class History:
         return sum(store.dropped for store in self._stores)
 
     @property
+    def unreadable(self) -> dict[str, str]:
+        """The ConfigMaps that can't be read and are left unchanged, each with the reason."""
+        return {name: problem for store in self._stores for name, problem in store.unreadable.items()}
+
+    @property
     def flushed_at(self) -> float:
         """Time of the last successful ``flush`` in Unix seconds."""
         return self._recent.flushed_at

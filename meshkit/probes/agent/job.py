@@ -15,10 +15,10 @@ from time import time
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError, UsageError
 from meshkit.probes import expect
 from meshkit.probes.agent import config, mesh_certificate
+from meshkit.probes.agent.chunks import create_chunk, create_config_map, read_results
 from meshkit.probes.agent.kubernetes import ConfigMapClient, Object
 from meshkit.probes.agent.log import log_event
 from meshkit.probes.agent.run import Collector
-from meshkit.probes.agent.store import create_chunk, create_config_map, read_chunks
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, Series, parse_probe
 from meshkit.probes.probe_resources import ProbeResources
@@ -110,10 +110,15 @@ def _store(api: ConfigMapClient, settings: config.ConfigMapSource, name: str, wi
 def append_results(item: Object, name: str, settings: config.ConfigMapSource, windows: Sequence[Summary]) -> Object:
     """Return the ConfigMap with the results of these windows added.
 
-    Keep the labels and annotations, because Helm identifies its resources by them.
+    Keep the labels and annotations, because Helm identifies its resources by them. Raise MeshkitError if the
+    ConfigMap contains data that can't be read.
     """
-    summaries = [summary for chunk in read_chunks(item) for summary in chunk.summaries]
-    summaries += [summary.as_json() for summary in windows]
+    stored = read_results(item)
+    if stored.problem:
+        raise MeshkitError(
+            f"can't store the results: {stored.problem}", hint="to see how to continue, run: meshkit probe results"
+        )
+    summaries = [*stored.summaries, *(summary.as_json() for summary in windows)]
     while len((chunk := create_chunk(summaries)).data) > settings.segment_bytes:
         summaries = summaries[max(1, len(summaries) // 8) :]
     held = item.get("metadata", {})

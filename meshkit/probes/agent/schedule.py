@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from meshkit import formats
 from meshkit.errors import MeshkitError, NotFoundError
 from meshkit.probes.agent.kubernetes import ConfigMapClient
 from meshkit.probes.expect import REFUSED
@@ -85,7 +86,9 @@ class ScheduleSource:
         Raise MeshkitError if the ConfigMap is unavailable or invalid.
         """
         try:
-            text = self._api.get(self._name)["data"][KEY]
+            item = self._api.get(self._name)
+            formats.SCHEDULE.check_object(item, "ConfigMap")
+            text = item["data"][KEY]
             if text == self._text:
                 return None
             found = parse(text)

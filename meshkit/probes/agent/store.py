@@ -1,89 +1,54 @@
 """Store results in memory and in ConfigMaps.
 
 Each ConfigMap contains a segment, which is the compressed results of a period. New segments replace the oldest. If the
-API server is unavailable, results are stored later.
+API server is unavailable, results are stored later. A ConfigMap with data that can't be read is never overwritten.
 """
 
 from __future__ import annotations
 
-import base64
-import gzip
-import json
+import re
 import threading
-import zlib
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from time import time
-from typing import Any
 
-from meshkit.errors import ConflictError, NotFoundError
+from meshkit.errors import ConflictError, MeshkitError, NotFoundError
 from meshkit.probes.agent import config
+from meshkit.probes.agent.chunks import Chunk, Json, create_chunk, create_config_map, get_end, read_results
 from meshkit.probes.agent.kubernetes import ConfigMapClient, Object
-from meshkit.probes.summary import Summary
 
 LABELS = {"app": "mesh-probe", "component": "results"}
 SEGMENT = "meshkit.dev/segment"
 """Annotation with the number of the segment in a ConfigMap."""
 
-KEY = "results.gz"
 TRIES = 3
 MAX_SUMMARIES = 200
 """Maximum number of summaries to compress together. Larger chunks would leave more unused space in segments."""
 
-MAX_BYTES = 32 << 20
-"""Maximum size of a chunk's uncompressed results in bytes. The limit protects the agent from damaged ConfigMaps."""
 
-Json = dict[str, Any]
+@dataclass(eq=False)
+class Segment:
+    """The chunks of one ConfigMap. Newer segments have higher numbers. ``name`` is empty before the first write."""
 
-
-@dataclass(eq=False, slots=True)
-class Chunk:
-    """Compressed summaries, and their period in Unix seconds. ``saved`` is whether they are in a ConfigMap."""
-
-    begin: float
-    end: float
-    data: bytes
-    saved: bool = False
-
-    @property
-    def summaries(self) -> list[Json]:
-        """The summaries as JSON objects."""
-        return [json.loads(line) for line in gzip.decompress(self.data).splitlines()]
-
-
-def create_chunk(summaries: Sequence[Json]) -> Chunk:
-    """Compress summaries into a chunk."""
-    text = "".join(json.dumps(summary, separators=(",", ":")) + "\n" for summary in summaries)
-    data = gzip.compress(text.encode(), 6, mtime=0)
-    return Chunk(min(each.get("begin", 0.0) for each in summaries), max(map(get_end, summaries)), data)
-
-
-def read_chunks(item: Mapping[str, Any]) -> Iterator[Chunk]:
-    """Yield the chunks in a ConfigMap, up to the first damaged chunk."""
-    try:
-        content = base64.b64decode(item["binaryData"][KEY])
-        while content:
-            stream = zlib.decompressobj(wbits=16 + zlib.MAX_WBITS)
-            summaries = [json.loads(line) for line in stream.decompress(content, MAX_BYTES).splitlines()]
-            valid = [Summary.from_json(summary) for summary in summaries]
-            data, content = content[: len(content) - len(stream.unused_data)], stream.unused_data
-            yield Chunk(min(each.begin for each in valid), max(map(get_end, summaries)), data, saved=True)
-    except (zlib.error, ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return
+    number: int
+    name: str = ""
+    chunks: list[Chunk] = field(default_factory=list)
 
 
 class Store:
     """Stores summaries with windows of one length in memory and in ConfigMaps.
 
     Several threads may use a store. ``suffix`` distinguishes the ConfigMaps of several stores. ``dropped`` counts
-    summaries that were too large.
+    summaries that were too large. ``unreadable`` maps the names of ConfigMaps to the reason why they can't be read.
     """
 
     def __init__(self, settings: config.ConfigMapSource, api: ConfigMapClient, suffix: str = "") -> None:
         self._settings, self._api = settings, api
         self._name = f"{settings.results}{suffix}"
         self._labels = LABELS | {"component": f"{LABELS['component']}{suffix}"}
-        self._segments: dict[int, list[Chunk]] = {}
+        self._names = [f"{self._name}-{place}" for place in range(settings.segments)]
+        self._segments: list[Segment] = []
+        self.unreadable: dict[str, str] = {}
         self._versions: dict[str, str] | None = None
         self._lock = threading.Lock()
         self._flushing = threading.Lock()
@@ -94,8 +59,17 @@ class Store:
     def begin(self) -> float:
         """Time in Unix seconds from which results are complete, or 0 if none have been deleted yet."""
         with self._lock:
-            is_full = len(self._segments) == self._settings.segments
-            return next(iter(self._segments.values()))[0].begin if is_full else 0.0
+            ring = self._get_ring()
+            return ring[0].chunks[0].begin if len(ring) >= self._capacity else 0.0
+
+    @property
+    def _capacity(self) -> int:
+        """Number of segments to keep. Without a writable ConfigMap, one segment stays in memory."""
+        return max(1, sum(name not in self.unreadable for name in self._names))
+
+    def _get_ring(self) -> list[Segment]:
+        """Return the segments that new results may replace, oldest first."""
+        return [segment for segment in self._segments if segment.name not in self.unreadable]
 
     @property
     def end(self) -> float:
@@ -104,7 +78,7 @@ class Store:
 
     def _get_chunks(self) -> list[Chunk]:
         with self._lock:
-            return [chunk for chunks in self._segments.values() for chunk in chunks]
+            return [chunk for segment in self._segments for chunk in segment.chunks]
 
     def since(self, when: float) -> Iterator[Json]:
         """Yield the JSON of stored summaries that end after ``when`` (Unix seconds), oldest first."""
@@ -127,13 +101,15 @@ class Store:
 
     def _add(self, chunk: Chunk) -> None:
         """Add a chunk to the newest segment. If that segment is full, start a new segment and delete the oldest one."""
-        newest = max(self._segments, default=0)
-        chunks = self._segments.setdefault(newest, [])
-        if sum(len(each.data) for each in chunks) + len(chunk.data) > self._settings.segment_bytes:
-            chunks = self._segments[newest + 1] = []
-        chunks.append(chunk)
-        while len(self._segments) > self._settings.segments:
-            del self._segments[min(self._segments)]
+        if not self._segments or not self._has_room(self._segments[-1], chunk):
+            self._segments.append(Segment(self._segments[-1].number + 1 if self._segments else 0))
+        self._segments[-1].chunks.append(chunk)
+        for oldest in self._get_ring()[: -self._capacity]:
+            self._segments.remove(oldest)
+
+    def _has_room(self, segment: Segment, chunk: Chunk) -> bool:
+        is_writable = segment.name in ("", *self._names) and segment.name not in self.unreadable
+        return is_writable and sum(len(each.data) for each in (*segment.chunks, chunk)) <= self._settings.segment_bytes
 
     def flush(self) -> None:
         """Store changes in ConfigMaps. Raise MeshkitError if that fails."""
@@ -153,51 +129,60 @@ class Store:
         if self._versions is None:
             self._versions = self._load()
         with self._lock:
-            segments = {number: [*chunks] for number, chunks in self._segments.items()}
-        for number, chunks in segments.items():
+            segments = [(segment, [*segment.chunks]) for segment in self._segments]
+        for segment, chunks in segments:
             if not all(chunk.saved for chunk in chunks):
-                self._write(self._versions, number, b"".join(chunk.data for chunk in chunks))
+                segment.name = segment.name or self._find_free_name(segment.number)
+                self._write(self._versions, segment, b"".join(chunk.data for chunk in chunks))
                 for chunk in chunks:
                     chunk.saved = True
+
+    def _find_free_name(self, number: int) -> str:
+        """Return a ConfigMap that is empty or has a deleted segment. Prefer the number's own place in the ring."""
+        with self._lock:
+            used = {*self.unreadable, *(segment.name for segment in self._segments)}
+        first = number % len(self._names)
+        for name in (*self._names[first:], *self._names[:first]):
+            if name not in used:
+                return name
+        raise MeshkitError(f"can't store results: no ConfigMap {self._name}-N can be overwritten")
 
     def _load(self) -> dict[str, str]:
         """Load the results from the ConfigMaps, and return the ConfigMaps' versions.
 
         Keep results that are not saved yet.
         """
-        items = self._api.all(",".join(f"{key}={value}" for key, value in self._labels.items()))
-        found = {_get_number(item): chunks for item in items if (chunks := list(read_chunks(item)))}
-        known = {chunk.data for chunks in found.values() for chunk in chunks}
+        listed = self._api.all(",".join(f"{key}={value}" for key, value in self._labels.items()))
+        # In format 0, the results of CronJobs have the same labels.
+        pattern = re.compile(rf"{re.escape(self._name)}-\d+")
+        items = {item["metadata"]["name"]: item for item in listed if pattern.fullmatch(item["metadata"]["name"])}
+        stored = {name: read_results(item) for name, item in items.items()}
+        known: set[bytes] = set()
+        segments = []
+        # After an upgrade from format 0, a ConfigMap can contain the beginning of another ConfigMap's segment.
+        for name in sorted(items, key=lambda name: (_get_number(items[name]), -len(stored[name].chunks))):
+            if chunks := [chunk for chunk in stored[name].chunks if chunk.data not in known]:
+                segments.append(Segment(_get_number(items[name]), name, chunks))
+                known.update(chunk.data for chunk in chunks)
         with self._lock:
-            new = [chunk for chunks in self._segments.values() for chunk in chunks if not chunk.saved]
-            self._segments = dict(sorted(found.items()))
+            new = [chunk for segment in self._segments for chunk in segment.chunks if not chunk.saved]
+            self._segments = segments
+            self.unreadable = {name: found.problem for name, found in stored.items() if found.problem}
             for chunk in new:
                 if chunk.data not in known:
                     self._add(chunk)
-        return {item["metadata"]["name"]: item["metadata"]["resourceVersion"] for item in items}
+        return {name: item["metadata"]["resourceVersion"] for name, item in items.items()}
 
-    def _write(self, versions: dict[str, str], number: int, content: bytes) -> None:
-        name = f"{self._name}-{number % self._settings.segments}"
+    def _write(self, versions: dict[str, str], segment: Segment, content: bytes) -> None:
         metadata = {
-            "name": name,
+            "name": segment.name,
             "namespace": self._settings.namespace,
             "labels": self._labels,
-            "annotations": {SEGMENT: str(number)},
+            "annotations": {SEGMENT: str(segment.number)},
         }
-        version = {"resourceVersion": versions[name]} if name in versions else {}
+        version = {"resourceVersion": versions[segment.name]} if segment.name in versions else {}
         stored = self._api.put(create_config_map(metadata | version, content))
-        versions[name] = stored["metadata"]["resourceVersion"]
-
-
-def create_config_map(metadata: Json, content: bytes) -> Object:
-    """Return a ConfigMap with compressed results."""
-    data = {KEY: base64.b64encode(content).decode()}
-    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "binaryData": data}
-
-
-def get_end(summary: Mapping[str, Any]) -> float:
-    """Return the end of a summary's window in Unix seconds."""
-    return float(summary.get("begin", 0.0) + summary.get("width_s", 0.0))
+        versions[segment.name] = stored["metadata"]["resourceVersion"]
 
 
 def _get_number(item: Object) -> int:

@@ -118,4 +118,4 @@ def test_damaged_results_of_job_dont_hide_others(mesh: FakeFederation, content: 
     store(mesh, "eks", "mesh-probe-results-job-b", packed(window("eks", probe="nightly")))
     assert sent(mesh) == {"aks network": 1, "eks network": 1, "eks nightly": 1}
     notes = results.collect_results(mesh.context(), 3600.0).notes
-    assert "eks: can't read the results in configmap/mesh-probe-results-job-a" in notes
+    assert any(note.startswith("eks: ConfigMap mesh-probe-results-job-a contains damaged results.") for note in notes)

@@ -16,8 +16,9 @@ from meshkit.backends.base import Kube, Ref
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.state import shared_state
-from meshkit.federation.state.state_directory import FederationIdentity, NewerVersionError, State
+from meshkit.federation.state.state_directory import FederationIdentity, State
 from meshkit.federation.steps import trust
+from meshkit.formats import NewerVersionError
 from meshkit.model import Datacenter
 
 SECRET = Ref("Secret", "meshkit-state", "consul")
@@ -238,7 +239,7 @@ def test_newer_format_is_refused(mesh: FakeFederation, *, unreachable: bool) -> 
     assert known
     edit(mesh, "eks" if unreachable else "aks", future=1)
     mesh.clusters["aks"].faults.unreachable = unreachable
-    with pytest.raises(NewerVersionError, match=r"a newer version of meshkit changed the federation \(unknown key fu"):
+    with pytest.raises(NewerVersionError, match=r"a newer version of meshkit changed the federation \(.* unknown key"):
         shared_state.refresh(mesh.state, known, open_cluster(mesh), dict)
 
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from meshkit.probes.agent import config
+from meshkit.probes.agent.chunks import KEY, read_results
 from meshkit.probes.agent.job import append_results
-from meshkit.probes.agent.store import KEY, read_chunks
 from meshkit.probes.probe import Series
 from meshkit.probes.summary import Summary
 from probes import responders
@@ -35,7 +35,7 @@ def _job(agent: Agent, probes: list[dict[str, Any]], name: str = "nightly", **ch
 
 
 def _lines(kubernetes: FakeKubernetes, name: str = NAME) -> list[dict[str, Any]]:
-    return [summary for chunk in read_chunks(kubernetes.maps[name]) for summary in chunk.summaries]
+    return read_results(kubernetes.maps[name]).summaries
 
 
 def test_job_adds_windows(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
@@ -122,7 +122,7 @@ def test_job_keeps_newest_results_within_limit(tmp_path: Path) -> None:
         summary = Summary(Series("aks", "eks", "web", "mesh"), run * 3600.0, 1.5, {"ok": run % 7, "reset": run % 11})
         item = append_results(item, NAME, given, [summary])
         assert len(base64.b64decode(item["binaryData"][KEY])) <= 1024
-    begins = [summary["begin"] for chunk in read_chunks(item) for summary in chunk.summaries]
+    begins = [summary["begin"] for summary in read_results(item).summaries]
     assert begins == [3600.0 * run for run in range(201 - len(begins), 201)]
     assert 30 < len(begins) < 200
 
@@ -135,4 +135,4 @@ def test_job_keeps_labels_of_configmap() -> None:
     summary = Summary(Series("aks", "eks", "web", "mesh"), 0.0, 1.0, {"ok": 1})
     metadata = append_results(item, NAME, given, [summary])["metadata"]
     assert metadata["labels"] == labels | {"app": "mesh-probe", "component": "results-job"}
-    assert (metadata["annotations"], metadata["resourceVersion"]) == (annotations, "7")
+    assert (metadata["annotations"], metadata["resourceVersion"]) == (annotations | {"meshkit.dev/format": "1"}, "7")

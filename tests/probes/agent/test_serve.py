@@ -11,7 +11,7 @@ import pytest
 
 from fakes.faults import signal_other_thread
 from meshkit.probes import bundle
-from meshkit.probes.agent.store import read_chunks
+from meshkit.probes.agent.chunks import read_results
 from probes import responders
 from probes.agent.agents import DEADLINE_S, Agent, probe, until
 from probes.agent.servers import FakeKubernetes, serving
@@ -22,7 +22,7 @@ def _stored(kubernetes: FakeKubernetes) -> int:
     total = 0
     for name, item in list(kubernetes.maps.items()):
         if name.startswith("mesh-probe-results-"):
-            summaries = [summary for chunk in read_chunks(item) for summary in chunk.summaries]
+            summaries = read_results(item).summaries
             total += sum(sum(summary["reasons"].values()) for summary in summaries)
     return total
 

@@ -13,8 +13,9 @@ import pytest
 
 from meshkit.errors import MeshkitError
 from meshkit.probes.agent import config
+from meshkit.probes.agent.chunks import KEY, MAX_BYTES, read_results
 from meshkit.probes.agent.kubernetes import ConfigMapClient
-from meshkit.probes.agent.store import KEY, MAX_BYTES, SEGMENT, Store, read_chunks
+from meshkit.probes.agent.store import SEGMENT, Store
 from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
 from meshkit.probes.summary import Summary
@@ -172,7 +173,7 @@ def test_damaged_configmap_does_not_affect_others(tmp_path: Path, kubernetes: Fa
 
 def test_decompression_is_limited() -> None:
     bomb = gzip.compress(b" " * (MAX_BYTES + 1) + b"{}\n")
-    assert list(read_chunks({"binaryData": {KEY: base64.b64encode(bomb).decode()}})) == []
+    assert read_results({"binaryData": {KEY: base64.b64encode(bomb).decode()}}).summaries == []
 
 
 def test_large_window_is_split(tmp_path: Path, kubernetes: FakeKubernetes) -> None:
