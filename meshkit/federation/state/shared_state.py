@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import re
+import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -182,7 +183,7 @@ def _claim(context: Context, identity: FederationIdentity) -> None:
                 raise MeshkitError(
                     f"another run has just added the cluster to federation {found.federation}",
                     hint="remove the cluster from that federation first: "
-                    f"meshkit leave --federation {found.federation} {found.datacenter}",
+                    f"meshkit leave --federation {shlex.join((found.federation, found.datacenter))}",
                     scope=dc.name,
                 ) from error
 
