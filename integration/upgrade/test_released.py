@@ -11,6 +11,7 @@ import pytest
 from clusters import FIRST, SECOND
 from federation.mesh import Mesh, wait_for, writes
 from probes.seen import Series, results, wait_for_probes
+
 from released import COMMITS, Release, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
