@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from time import monotonic
@@ -12,7 +12,8 @@ from urllib.parse import urlsplit
 
 import websocket
 
-from meshkit.backends import kube_errors, proxy, tls
+from meshkit.backends import kube_errors, proxy
+from meshkit.backends.api_server import ApiServer, Endpoint, Session
 from meshkit.errors import UsageError
 
 CONNECT_S, STALLED_S = 5.0, 15.0
@@ -27,38 +28,32 @@ _DIRECT = {"http_proxy_host": "unused", "http_no_proxy": ["*"]}  # without a hos
 
 @dataclass(frozen=True)
 class PodChannel:
-    """Open WebSockets to a pod's ``exec`` or ``portforward`` subresource.
+    """Open WebSockets to a pod's ``exec`` or ``portforward`` subresource."""
 
-    ``headers`` returns HTTP headers with the current credentials.
-    """
-
-    configuration: Any
-    url: str
-    headers: Callable[[], dict[str, str]]
+    server: ApiServer
+    path: str
     context: str
     pod: str
 
     def connect(self, protocols: Sequence[str], timeout_s: float = CONNECT_S) -> Any:
         """Open a WebSocket or raise MeshkitError. ``timeout_s`` applies to TCP, TLS and the response separately."""
+        endpoint, session = self.server.endpoint, self.server.get_session()
         try:
-            return _connect(self.configuration, self.url, self.headers(), protocols, timeout_s)
+            return _connect(endpoint, session, self.path, protocols, timeout_s)
         except FAILURES as error:
-            host, certificate = self.configuration.host, self.configuration.cert_file
-            raise kube_errors.create_channel_error(self.context, host, self.pod, certificate, error) from error
+            if getattr(error, "status_code", None) == kube_errors.UNAUTHORIZED:
+                self.server.discard(session)
+            certificate = session.credential.certificate
+            raise kube_errors.create_channel_error(self.context, endpoint.url, self.pod, certificate, error) from error
 
 
-def _connect(configuration: Any, url: str, headers: dict[str, str], protocols: Sequence[str], timeout_s: float) -> Any:
-    options: dict[str, Any] = {}
-    if url.startswith("https:"):  # loading the default certificates takes 60 ms
-        options["sslopt"] = {
-            "context": tls.create_context(configuration),
-            "server_hostname": configuration.tls_server_name,
-        }
-    options |= _create_proxy_options(configuration, timeout_s) if configuration.proxy else _DIRECT
+def _connect(endpoint: Endpoint, session: Session, path: str, protocols: Sequence[str], timeout_s: float) -> Any:
+    options: dict[str, Any] = {"sslopt": {"context": session.tls, "server_hostname": endpoint.server_name}}
+    options |= _create_proxy_options(endpoint, session, timeout_s) if endpoint.proxy else _DIRECT
     connection = websocket.create_connection(
-        url.replace("http", "ws", 1),
+        endpoint.url.replace("http", "ws", 1) + path,
         timeout=timeout_s,
-        header=[f"{name}: {value}" for name, value in headers.items()],
+        header=[f"{name}: {value}" for name, value in session.headers],
         subprotocols=list(protocols),
         suppress_origin=True,
         redirect_limit=0,  # the library would send the credentials to any server, even without TLS
@@ -68,13 +63,14 @@ def _connect(configuration: Any, url: str, headers: dict[str, str], protocols: S
     return connection
 
 
-def _create_proxy_options(configuration: Any, timeout_s: float) -> dict[str, Any]:
-    url, server = urlsplit(configuration.proxy), urlsplit(configuration.host)
+def _create_proxy_options(endpoint: Endpoint, session: Session, timeout_s: float) -> dict[str, Any]:
+    url, server = urlsplit(endpoint.proxy), urlsplit(endpoint.url)
     if url.scheme in proxy.SOCKS:
         host = server.hostname or ""
         with proxy.connect_socks(url, host, proxy.get_port(server), timeout_s) as connection:
-            name = configuration.tls_server_name or host
-            return {"socket": tls.create_context(configuration).wrap_socket(connection, server_hostname=name)}
+            if session.tls is None:
+                return {"socket": connection.dup()}
+            return {"socket": session.tls.wrap_socket(connection, server_hostname=endpoint.server_name or host)}
     if url.scheme == "https":  # the library would send the proxy's password without TLS
         raise UsageError("can't connect to pods through an https:// proxy", hint="use an http:// or socks5:// proxy")
     return {

@@ -1,4 +1,4 @@
-"""Call the Kubernetes API with the official client's configuration and connection pool.
+"""Call the Kubernetes API with the settings of a kubeconfig context.
 
 Requests and responses are plain JSON. The official client's model classes would take 35 MB of memory.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import math
-import threading
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict
@@ -24,7 +23,7 @@ from meshkit.backends.channel import PodChannel
 from meshkit.backends.exec import Exec
 from meshkit.backends.forward import Forward
 from meshkit.backends.kube_paths import build_path
-from meshkit.errors import MeshkitError, NotFoundError, UnreachableError
+from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 
 FIELD_MANAGER = "meshkit"
 OK_BELOW = 300
@@ -43,9 +42,7 @@ class KubeClient:
     def __init__(self, context: str, kubeconfig_path: str | None = None, *, person: bool = True) -> None:
         """Load the kubeconfig context. ``person`` is whether the login may prompt the user."""
         self._context = context
-        self._configuration, self._login = kubeconfig.load(context, kubeconfig_path, person=person)
-        self._pool: urllib3.PoolManager = kubeconfig.pool(self._context, self._configuration)
-        self._authorizing = threading.Lock()
+        self._api = kubeconfig.load(context, kubeconfig_path, person=person)
 
     @property
     def context(self) -> str:
@@ -53,7 +50,7 @@ class KubeClient:
 
     @property
     def server(self) -> str:
-        return str(self._configuration.host)
+        return self._api.endpoint.url
 
     def version(self) -> str:
         return str(self._json("GET", "/version").get("gitVersion", ""))
@@ -66,7 +63,7 @@ class KubeClient:
         try:
             return parsedate_to_datetime(response.headers["Date"]).astimezone(UTC)
         except (KeyError, ValueError) as error:
-            raise kube_errors.create_response_error(self._context, self._configuration.host, response.data) from error
+            raise kube_errors.create_response_error(self._context, self.server, response.data) from error
 
     def can(self, permission: Permission) -> bool:
         review = {
@@ -157,7 +154,7 @@ class KubeClient:
         try:
             return _newest_lines(response, HISTORY_BYTES).decode(errors="replace")
         except urllib3.exceptions.HTTPError as error:
-            raise kube_errors.create_transport_error(self._context, self._configuration.host, error) from error
+            raise kube_errors.create_transport_error(self._context, self.server, error) from error
 
     def pod_get(self, pod: str, namespace: str, port: int, path: str = "/") -> tuple[int, str]:
         return self.forward(pod, namespace, port).get(f"port {port} of pod {pod}", path)
@@ -167,8 +164,8 @@ class KubeClient:
     ) -> AbstractContextManager[Execution]:
         query = [("container", container), ("stdin", "true"), ("stdout", "true"), ("stderr", "true")]
         query += [("command", word) for word in command]
-        url = f"{self._configuration.host}{build_path('Pod', namespace, pod, 'exec')}?{urlencode(query)}"
-        return Exec(PodChannel(self._configuration, url, self._headers, self._context, pod))
+        path = f"{build_path('Pod', namespace, pod, 'exec')}?{urlencode(query)}"
+        return Exec(PodChannel(self._api, path, self._context, pod))
 
     def loopback_get(self, pod: str, namespace: str, port: int, paths: Sequence[str]) -> Sequence[str]:
         with self.forward(pod, namespace, port).connection(forward.OPEN_S) as connection:
@@ -179,16 +176,8 @@ class KubeClient:
             return forward.send_to(connection, payload, timeout_s)
 
     def forward(self, pod: str, namespace: str, port: int, *, local_port: int = 0) -> Forward:
-        url = f"{self._configuration.host}{build_path('Pod', namespace, pod, 'portforward')}?ports={port}"
-        return Forward(PodChannel(self._configuration, url, self._headers, self._context, pod), local_port)
-
-    def _headers(self) -> dict[str, str]:
-        """Return the current Authorization header. Renew expired tokens and certificates, in one thread at a time."""
-        with self._authorizing:
-            if self._login and self._login.apply(self._configuration):
-                self._pool = kubeconfig.pool(self._context, self._configuration)
-            settings = self._configuration.auth_settings().values()
-        return {s["key"]: s["value"] for s in settings if s["in"] == "header" and s["value"]}
+        path = f"{build_path('Pod', namespace, pod, 'portforward')}?ports={port}"
+        return Forward(PodChannel(self._api, path, self._context, pod), local_port)
 
     def _json(self, method: str, path: str, body: Any = None, **options: Any) -> Manifest:
         data = self._send(method, path, body, **options).data
@@ -197,7 +186,7 @@ class KubeClient:
         except ValueError:
             answer = None
         if not isinstance(answer, dict):
-            raise kube_errors.create_response_error(self._context, self._configuration.host, data)
+            raise kube_errors.create_response_error(self._context, self.server, data)
         return answer
 
     def _send(self, method: str, path: str, body: Any = None, **options: Any) -> urllib3.BaseHTTPResponse:
@@ -219,16 +208,18 @@ class KubeClient:
         stream: bool = False,
     ) -> urllib3.BaseHTTPResponse:
         """Send a request and return any response. ``stream`` leaves the body of a successful response unread."""
-        url = f"{self._configuration.host}{path}" + (f"?{urlencode(query)}" if query else "")
+        url = f"{self.server}{path}" + (f"?{urlencode(query)}" if query else "")
         payload = json.dumps(body).encode() if body is not None else None
         # Retry once, because an idle connection may be closed and a credential may have been revoked (401).
         # A repeated create returns a conflict, which callers handle.
         for tries_left in (1, 0):
-            login = self._headers()
-            headers = login | {"Accept": accept, "Accept-Encoding": "gzip"}
-            headers |= {"Content-Type": content_type} if payload else {}
+            session = self._api.get_session()
+            headers = urllib3.HTTPHeaderDict({"Accept": accept, "Accept-Encoding": "gzip"})
+            headers.extend({"Content-Type": content_type} if payload else {})
+            # Kubernetes reads names as UTF-8, and the library encodes headers as Latin-1.
+            headers.extend([(name, value.encode().decode("latin-1")) for name, value in session.headers])
             try:
-                response = self._pool.request(
+                response = session.pool.request(
                     method,
                     url,
                     body=payload,
@@ -240,20 +231,21 @@ class KubeClient:
                 )
                 if stream and response.status >= OK_BELOW:
                     response.read(cache_content=True)
-                if response.status != kube_errors.UNAUTHORIZED or not tries_left or self._login is None:
+                if response.status != kube_errors.UNAUTHORIZED or not tries_left or not self._api.discard(session):
                     return response
-                self._login.discard(login.get("authorization", ""))
             except urllib3.exceptions.ProtocolError as error:
                 if not tries_left:
-                    raise kube_errors.create_transport_error(self._context, self._configuration.host, error) from error
+                    raise kube_errors.create_transport_error(self._context, self.server, error) from error
             except urllib3.exceptions.HTTPError as error:
-                raise kube_errors.create_transport_error(self._context, self._configuration.host, error) from error
+                raise kube_errors.create_transport_error(self._context, self.server, error) from error
         raise AssertionError
 
     def _status_error(self, response: urllib3.BaseHTTPResponse, request: str) -> MeshkitError:
-        return kube_errors.create_status_error(
-            self._context, response.status, response.data, request, self._configuration.cert_file
-        )
+        if response.status == kube_errors.UNAUTHORIZED and not self._api.endpoint.is_https:
+            text = "the API server needs credentials, which meshkit doesn't send over http://"
+            return ForbiddenError(text, hint="use an https:// server in the kubeconfig", scope=self._context)
+        certificate = self._api.get_certificate()
+        return kube_errors.create_status_error(self._context, response.status, response.data, request, certificate)
 
 
 def _newest_lines(response: urllib3.BaseHTTPResponse, limit: int) -> bytes:

@@ -6,7 +6,6 @@ import json
 import re
 import ssl
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 from urllib3 import exceptions
@@ -45,7 +44,7 @@ def create_pod_hint(context: str) -> str:
 
 
 def create_status_error(
-    context: str, status: int, body: bytes, request: str, client_certificate: str | None
+    context: str, status: int, body: bytes, request: str, client_certificate: bytes
 ) -> MeshkitError:
     """Return the error for a response with an HTTP error status."""
     answer = _parse_status(body)
@@ -106,7 +105,7 @@ def create_transport_error(context: str, host: str, error: exceptions.HTTPError)
 
 
 def create_channel_error(
-    context: str, host: str, pod: str, client_certificate: str | None, error: Exception
+    context: str, host: str, pod: str, client_certificate: bytes, error: Exception
 ) -> MeshkitError:
     """Return the error for a WebSocket to a pod that could not be opened."""
     if isinstance(error, WebSocketBadStatusException):
@@ -167,15 +166,15 @@ def _is_terminating(answer: dict[str, Any]) -> bool:
     return any(cause.get("reason") == "NamespaceTerminating" for cause in causes)
 
 
-def _get_expiry(certificate: str | None) -> str:
+def _get_expiry(certificate: bytes) -> str:
     """Return the date on which a client certificate expired, or an empty string if it is valid."""
     if not certificate:
         return ""
     from cryptography import x509  # noqa: PLC0415 - takes 16 MB of memory
 
     try:
-        ends = x509.load_pem_x509_certificate(Path(certificate).read_bytes()).not_valid_after_utc
-    except (OSError, ValueError):
+        ends = x509.load_pem_x509_certificate(certificate).not_valid_after_utc
+    except ValueError:
         return ""
     return ends.strftime("%Y-%m-%d") if ends < datetime.now(UTC) else ""
 

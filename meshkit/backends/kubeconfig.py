@@ -1,155 +1,126 @@
-"""Load a kubeconfig context with the official client.
+"""Turn a kubeconfig context into the address, credentials and headers that kubectl would use.
 
-``credential_plugin`` runs credential plugins instead of the official client. The official client ignores their errors,
-so that users would only see a 401 from the API server.
+The official Python client differs from kubectl in many details, and its errors contain credentials.
 """
 
 from __future__ import annotations
 
-import copy
-import os
-import threading
-from functools import lru_cache
-from pathlib import Path
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import replace
 from typing import Any
+from urllib.parse import SplitResult, quote, unquote, urlsplit
 
-import urllib3
-import yaml
-from kubernetes import client as kubernetes_client
-from kubernetes import config as kubernetes_config
-from kubernetes.config.kube_config import KubeConfigLoader, KubeConfigMerger
-
-from meshkit.backends import proxy, tls
-from meshkit.backends.credential_plugin import Login
-from meshkit.backends.kubeconfig_entries import DEFAULT, read_contexts
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.backends import proxy
+from meshkit.backends.api_server import ApiServer, Endpoint
+from meshkit.backends.credential_plugin import PluginLogin
+from meshkit.backends.credentials import Login, StaticLogin, check_header, create_entry_error, encode_basic, read_data
+from meshkit.backends.kubeconfig_files import Entry, get_changes, get_paths, merge
+from meshkit.backends.oidc import OidcLogin
+from meshkit.errors import UsageError
 from meshkit.platforms.catalog import get_catalog
 
-CHECK = "check the kubeconfig: kubectl config view"
-MALFORMED = (KeyError, TypeError, AttributeError, ValueError, IndexError)
-"""Exceptions that the library raises for a kubeconfig with unexpected types."""
+__all__ = ["get_changes", "load"]
+
+_HOST = re.compile(r"[\w-]{1,63}(\.[\w-]{1,63})*\.?|[0-9a-f.]*:[0-9a-f:.]+(%\w+)?")
 
 
-_merging = threading.Lock()
+def load(context: str, kubeconfig: str | None, *, person: bool = True) -> ApiServer:
+    """Return the API server of a context, after logging in. ``person`` is whether the login may prompt the user.
 
-
-def load(context: str, kubeconfig: str | None, *, person: bool = True) -> tuple[Any, Login | None]:
-    """Return the client's configuration, and the login if the context uses a credential plugin.
-
-    ``person`` is whether the plugin may prompt the user. Raise UsageError if the kubeconfig is invalid, and the errors
-    of ``credential_plugin.run_plugin``.
+    Raise UsageError if the kubeconfig is invalid, and the errors of ``credential_plugin.run_plugin``.
     """
-    # The library reads KUBECONFIG only when it is imported.
-    files = kubeconfig or os.environ.get("KUBECONFIG") or DEFAULT
+    cluster, user = _find_entries(context, kubeconfig or "")
+    endpoint = read_endpoint(context, cluster, user)
+    if not endpoint.is_https:  # kubectl sends no credentials without TLS
+        return ApiServer(context, endpoint, StaticLogin(context, Entry()))
+    return ApiServer(context, endpoint, _choose_login(context, cluster, user, person=person))
+
+
+def _find_entries(context: str, files: str) -> tuple[Entry, Entry]:
+    """Return a context's cluster and user. As in kubectl, a missing user is anonymous."""
+    merged = merge(files)
+    if merged.errors:
+        raise UsageError(merged.errors[0].text, hint=merged.errors[0].hint)  # threads must not share an exception
+    if not merged.contexts:
+        text = f"found no contexts in {', '.join(get_paths(files))}"
+        raise UsageError(text, hint="set KUBECONFIG to a file that works with kubectl")
+    if context not in merged.contexts:
+        hint = f"use one of these contexts: {', '.join(sorted(merged.contexts))}"
+        raise UsageError(f"the kubeconfig has no context {context!r}", hint=hint)
+    names = merged.contexts[context].fields
+    if names.get("cluster", "") not in merged.clusters:
+        raise create_entry_error(context, "the context's cluster is not in the kubeconfig")
+    return merged.clusters[names.get("cluster", "")], merged.users.get(names.get("user", ""), Entry())
+
+
+def read_endpoint(context: str, cluster: Entry, user: Entry) -> Endpoint:
+    """Return the settings that all requests to a cluster share, or raise UsageError."""
+    server = _parse_server(context, cluster.fields.get("server", ""))
+    url = f"{server.scheme}://{server.netloc.rpartition('@')[2]}{quote(server.path.rstrip('/'), '/%:@!$&()*+,;=')}"
+    headers = _create_impersonation_headers(context, user.fields)
+    if server.username is not None:
+        headers.append(("Authorization", encode_basic(unquote(server.username), unquote(server.password or ""))))
+    endpoint = Endpoint(url, proxy.choose(url, cluster.fields.get("proxy-url", "")), tuple(headers))
+    if not endpoint.is_https:
+        return endpoint
+    ca = read_data(context, cluster, "certificate-authority")
+    insecure, name = cluster.fields.get("insecure-skip-tls-verify", False), cluster.fields.get("tls-server-name", "")
+    if ca and insecure:
+        hint = "remove insecure-skip-tls-verify, or remove the certificate authority"
+        raise create_entry_error(context, "the cluster has both a CA and insecure-skip-tls-verify", hint)
+    if name and not _is_host(name.lower()):
+        raise create_entry_error(context, "tls-server-name is not a host name")
+    return replace(endpoint, ca=ca, insecure=insecure, server_name=name)
+
+
+def _parse_server(context: str, server: str) -> SplitResult:
+    """Parse a cluster's address. As in kubectl, an address without a scheme uses plain HTTP."""
+    if not server:
+        raise create_entry_error(context, "the cluster has no server")
+    with suppress(ValueError):
+        url = urlsplit(server if "://" in server else f"http://{server}")
+        if url.scheme in ("http", "https") and _is_host(url.hostname or "") and url.port != 0:
+            return url
+    raise create_entry_error(context, "the cluster's server is not a URL such as https://HOST:PORT")
+
+
+def _is_host(name: str) -> bool:
     try:
-        return _load(context, files, person=person)
-    except kubernetes_config.ConfigException as error:
-        raise _create_config_error(context, error, files) from error
-    except yaml.YAMLError as error:
-        raise _create_yaml_error(error, files) from error
-    except OSError as error:
+        return bool(_HOST.fullmatch(name.encode("idna").decode()))
+    except UnicodeError:
+        return False
+
+
+def _create_impersonation_headers(context: str, user: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the headers of https://kubernetes.io/docs/reference/access-authn-authz/user-impersonation/."""
+    headers = [(f"Impersonate-{name}", user[key]) for key, name in (("as", "User"), ("as-uid", "Uid")) if user.get(key)]
+    headers += [("Impersonate-Group", group) for group in user.get("as-groups", ())]
+    for key, values in user.get("as-user-extra", {}).items():
+        headers += [("Impersonate-Extra-" + quote(key, "!#$&'*+^`|"), value) for value in values]
+    if headers and not user.get("as"):
+        raise create_entry_error(context, "as-uid, as-groups and as-user-extra need a user name in the field as")
+    return [(name, check_header(context, "a name to impersonate", value)) for name, value in headers]
+
+
+def _choose_login(context: str, cluster: Entry, user: Entry, *, person: bool) -> Login:
+    """Return the source of credentials. As in kubectl, credentials in the kubeconfig take precedence over programs."""
+    if "exec" in user.fields and "auth-provider" in user.fields:
+        raise create_entry_error(context, "the user has both exec and auth-provider")
+    static = StaticLogin(context, user)
+    if "exec" in user.fields:
+        plugin = PluginLogin(context, user, cluster, person=person)
+        return static if static.get().header or static.get().certificate else plugin
+    if "auth-provider" not in user.fields:
+        return static
+    provider = user.fields["auth-provider"].get("name", "")
+    if successor := get_catalog().providers.get(provider):
         raise UsageError(
-            f"can't read the kubeconfig {error.filename}: {error.strerror}",
-            hint=f"check the file's permissions: ls -l {error.filename}",
-        ) from error
-    except MALFORMED as error:
-        raise UsageError("the kubeconfig entry is invalid", hint=CHECK, detail=repr(error), scope=context) from error
-
-
-def pool(context: str, configuration: Any) -> Any:
-    """Return a connection pool with the configuration's TLS and proxy settings, or raise UsageError."""
-    without_proxy = copy.copy(configuration)
-    without_proxy.proxy = None
-    options = kubernetes_client.ApiClient(without_proxy).rest_client.pool_manager.connection_pool_kw
-    # With these files, urllib3 would change the shared TLS context for each connection.
-    options = {name: value for name, value in options.items() if name not in ("ca_certs", "cert_file", "key_file")}
-    try:
-        if configuration.host.startswith("https:"):  # loading the default certificates takes 60 ms
-            options["ssl_context"] = tls.create_context(configuration)
-        if (configuration.proxy or "").startswith("https:"):
-            options["proxy_ssl_context"] = tls.create_context(configuration)
-    except OSError as error:
-        text = "can't load the CA or the client certificate of the kubeconfig"
-        raise UsageError(text, hint=CHECK, detail=str(error), scope=context) from error
-    return proxy.create_pool(configuration.proxy, options) if configuration.proxy else urllib3.PoolManager(**options)
-
-
-def _load(context: str, files: str, *, person: bool) -> tuple[Any, Login | None]:
-    with _merging:
-        merged = _merge(files, get_changes(files))
-    # Save refreshed OpenID Connect tokens, because the old refresh token becomes invalid.
-    loader = _Loader(merged.config, context, config_base_path=None, config_persister=merged.save_changes)
-    configuration = kubernetes_client.Configuration()
-    loader.load_and_set(configuration)
-    configuration.proxy = proxy.choose(configuration.host, loader.get_proxy_url())
-    login = loader.login(context, person=person)
-    if login:
-        login.apply(configuration)
-    return configuration, login
-
-
-@lru_cache(maxsize=1)
-def _merge(files: str, _changes: tuple[int, ...]) -> Any:
-    """Return the merged content of the kubeconfig files. Cache the result, because parsing many contexts is slow."""
-    return KubeConfigMerger(files)
-
-
-def get_changes(files: str = "") -> tuple[int, ...]:
-    """Return the modification times of the kubeconfig files in nanoseconds (default: the files that kubectl uses)."""
-    files = files or os.environ.get("KUBECONFIG") or DEFAULT
-    paths = [Path(name).expanduser() for name in files.split(os.pathsep) if name]
-    return tuple(path.stat().st_mtime_ns for path in paths if path.exists())
-
-
-class _Loader(KubeConfigLoader):  # type: ignore[misc]  # the library has no types
-    """The library's kubeconfig loader, changed so that it doesn't run credential plugins."""
-
-    def get_proxy_url(self) -> str:
-        """Return the cluster's ``proxy-url``, or an empty string."""
-        return str(self._cluster.value.get("proxy-url") or "")
-
-    def login(self, context: str, *, person: bool) -> Login | None:
-        """Return the login if the context uses a credential plugin, otherwise None."""
-        user = self._user.value if self._user else {}
-        if "exec" in user:
-            folder = Path(self._get_base_path(self._user.path))
-            return Login(context, user["exec"], folder, self._cluster.value, person=person)
-        return None
-
-    def _load_auth_provider_token(self) -> Any:
-        """Raise UsageError for auth providers that Kubernetes 1.26 removed."""
-        provider = str((self._user.value.get("auth-provider") or {}).get("name", ""))
-        successor = get_catalog().providers.get(provider)
-        if successor:
-            raise UsageError(
-                f"the kubeconfig uses auth-provider {provider}, which Kubernetes 1.26 removed",
-                hint=f"re-create the kubeconfig entry: {successor}",
-                scope=self.current_context["name"],
-            )
-        return super()._load_auth_provider_token()
-
-    def _load_from_exec_plugin(self) -> None:
-        """Do nothing, because ``Login`` runs plugins."""
-
-
-def _create_config_error(context: str, error: Exception, files: str) -> MeshkitError:
-    """Return the error for an invalid kubeconfig, or for a missing context with a list of existing contexts."""
-    names = sorted(entry.name for entry in read_contexts(files))
-    if not names:
-        return UsageError(f"found no contexts in {files}", hint="set KUBECONFIG to a file that works with kubectl")
-    if context in names:
-        return UsageError(f"can't use the kubeconfig entry: {_get_text(error)}", hint=CHECK, scope=context)
-    hint = f"use one of these contexts: {', '.join(names)}"
-    return UsageError(f"the kubeconfig has no context {context!r}", hint=hint)
-
-
-def _create_yaml_error(error: yaml.YAMLError, files: str) -> UsageError:
-    mark = getattr(error, "problem_mark", None)
-    where = f"{mark.name}, line {mark.line + 1}" if mark else files
-    problem = getattr(error, "problem", None) or "invalid syntax"
-    return UsageError(f"the kubeconfig is not valid YAML: {where}: {problem}", hint=CHECK)
-
-
-def _get_text(error: Exception) -> str:
-    text = str(error).rstrip(".")
-    return text[:1].lower() + text[1:]
+            f"the kubeconfig uses auth-provider {provider}, which Kubernetes 1.26 removed",
+            hint=f"re-create the kubeconfig entry: {successor}",
+            scope=context,
+        )
+    if provider != "oidc":
+        raise create_entry_error(context, "the user's auth-provider is unknown; kubectl supports only oidc")
+    return static if static.get().header else OidcLogin(context, user, static.get())

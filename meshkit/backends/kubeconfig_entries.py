@@ -1,22 +1,13 @@
-"""List kubeconfig contexts without creating clients.
-
-As in kubectl, the first of several entries with the same name applies. Invalid files and entries are skipped, because
-``kubeconfig.load`` reports them when they are used.
-"""
+"""List kubeconfig contexts without creating clients."""
 
 from __future__ import annotations
 
-import os
-from collections.abc import Iterator, Mapping
+import re
 from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
 
-import yaml
+from meshkit.backends.kubeconfig_files import Entry, merge
 
-from meshkit import yaml_loader
-
-DEFAULT = "~/.kube/config"
+_PASSWORD_OR_QUERY = re.compile(r"(?:(?<=://)|^(?!\w+://)).*@|[?#].*", re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -29,47 +20,18 @@ class ContextEntry:
     file: str = ""
 
 
-def read_contexts(files: str = "") -> tuple[ContextEntry, ...]:
-    """Return the contexts of the given files in order (default: the files in KUBECONFIG, or ``~/.kube/config``)."""
-    contexts: dict[str, tuple[Mapping[str, Any], str]] = {}
-    clusters: dict[str, Mapping[str, Any]] = {}
-    users: dict[str, Mapping[str, Any]] = {}
-    for name in filter(None, (files or os.environ.get("KUBECONFIG") or DEFAULT).split(os.pathsep)):
-        content = _read(name)
-        for key, found in _named(content, "contexts", "context"):
-            contexts.setdefault(key, (found, name))
-        for key, found in _named(content, "clusters", "cluster"):
-            clusters.setdefault(key, found)
-        for key, found in _named(content, "users", "user"):
-            users.setdefault(key, found)
-    return tuple(
-        ContextEntry(
-            name,
-            str(clusters.get(str(context.get("cluster")), {}).get("server") or ""),
-            _login(users.get(str(context.get("user")), {})),
-            file,
-        )
-        for name, (context, file) in contexts.items()
-    )
+def read_contexts(files: str = "", *, strict: bool = False) -> tuple[ContextEntry, ...]:
+    """Return the contexts of the given files in order (default: the files in KUBECONFIG, or ``~/.kube/config``).
 
-
-def _login(user: Mapping[str, Any]) -> str:
-    plugin = user.get("exec")
-    return str(plugin.get("command") or "") if isinstance(plugin, Mapping) else ""
-
-
-def _read(name: str) -> Mapping[str, Any]:
-    try:
-        content = yaml.load(Path(name).expanduser().read_text(encoding="utf-8"), yaml_loader.SAFE)  # noqa: S506 - a safe loader
-    except (OSError, RuntimeError, *yaml_loader.ERRORS):
-        return {}
-    return content if isinstance(content, Mapping) else {}
-
-
-def _named(content: Mapping[str, Any], plural: str, singular: str) -> Iterator[tuple[str, Mapping[str, Any]]]:
-    """Yield the name and content of each entry in the list ``plural``."""
-    listed = content.get(plural)
-    for entry in listed if isinstance(listed, list) else ():
-        if isinstance(entry, Mapping) and isinstance(entry.get("name"), str):
-            held = entry.get(singular)
-            yield entry["name"], held if isinstance(held, Mapping) else {}
+    Skip invalid files, or raise UsageError for them with ``strict``.
+    """
+    merged = merge(files)
+    if strict and merged.errors:
+        raise merged.errors[0]
+    found = []
+    for name, context in merged.contexts.items():
+        cluster = merged.clusters.get(context.fields.get("cluster", ""), Entry()).fields
+        user = merged.users.get(context.fields.get("user", ""), Entry()).fields
+        server = _PASSWORD_OR_QUERY.sub("", cluster.get("server", ""))
+        found.append(ContextEntry(name, server, user.get("exec", {}).get("command", ""), context.file))
+    return tuple(found)

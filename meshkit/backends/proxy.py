@@ -1,19 +1,20 @@
 """Connect to API servers through HTTP and SOCKS5 proxies, with the same rules as kubectl.
 
-The official client ignores passwords in a proxy's URL, and needs another library for SOCKS than its WebSockets.
+urllib3 and websocket-client would each need another library for SOCKS.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import socket
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 from urllib.request import getproxies_environment
 
 import urllib3
-from urllib3.connection import HTTPSConnection
+from urllib3.connection import HTTPConnection, HTTPSConnection
 
 from meshkit.errors import UsageError
 
@@ -65,6 +66,13 @@ def get_login(proxy: SplitResult) -> tuple[str, str] | None:
     return (unquote(proxy.username), unquote(proxy.password or "")) if proxy.username else None
 
 
+class _ProxyPool(urllib3.ProxyManager):
+    """A pool that keeps repeated headers. For http:// servers, urllib3 would join the groups to impersonate."""
+
+    def _set_proxy_headers(self, url: str, headers: Mapping[str, str] | None = None) -> Mapping[str, str]:
+        return headers or super()._set_proxy_headers(url)
+
+
 def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
     """Return a connection pool that uses a proxy. ``options`` are those of a pool without a proxy."""
     proxy = urlsplit(url)
@@ -73,22 +81,26 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
         headers = (
             urllib3.make_headers(proxy_basic_auth=":".join(login), proxy_basic_auth_encoding="utf-8") if login else {}
         )
-        return urllib3.ProxyManager(
-            f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}", proxy_headers=headers, **options
-        )
+        return _ProxyPool(f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}", proxy_headers=headers, **options)
 
-    class Connection(HTTPSConnection):
+    class Connection(HTTPConnection):
         def _new_conn(self) -> socket.socket:
             try:
                 return connect_socks(proxy, self.host, self.port, float(self.timeout or 0))
             except OSError as error:
                 raise urllib3.exceptions.ProxyError("SOCKS5", error) from error
 
-    class Pool(urllib3.HTTPSConnectionPool):
+    class TlsConnection(Connection, HTTPSConnection):
+        pass
+
+    class Pool(urllib3.HTTPConnectionPool):
         ConnectionCls = Connection
 
+    class TlsPool(urllib3.HTTPSConnectionPool):
+        ConnectionCls = TlsConnection
+
     pool = urllib3.PoolManager(**options)
-    pool.pool_classes_by_scheme = {"https": Pool}
+    pool.pool_classes_by_scheme = {"http": Pool, "https": TlsPool}
     return pool
 
 

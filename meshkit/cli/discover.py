@@ -74,7 +74,7 @@ def find_candidates(
     from meshkit.federation.desired.inventory import Inventory
     from meshkit.model import Candidate
 
-    wanted, listed = tags.parse_selectors(selectors), read_contexts()
+    wanted, listed = tags.parse_selectors(selectors), read_contexts(strict=True)
     if not listed:
         raise UsageError("found no kubeconfig context", hint="check your kubeconfig: kubectl config get-contexts")
     bare = [Candidate(e.name, e.file, e.server, find_platform(e)) for e in listed]

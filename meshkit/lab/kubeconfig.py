@@ -12,9 +12,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-import yaml
-
-from meshkit import yaml_loader
+from meshkit import kubeconfig_yaml
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.lab.waiting import wait_until
 
@@ -115,26 +113,9 @@ def _is_marked(section: str, entry: Document) -> bool:
     return any(isinstance(each, dict) and each.get("name") == MARK for each in extensions or ())
 
 
-class _Loader(yaml.SafeLoader):
-    """A YAML loader that keeps dates as text. PyYAML would write dates in a format that other programs can't read."""
-
-
-_Loader.yaml_implicit_resolvers = {
-    first: [(tag, regexp) for tag, regexp in resolvers if tag != "tag:yaml.org,2002:timestamp"]
-    for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
-}
-
-
 def _read(path: Path) -> Document:
     """Read a kubeconfig file. Return an empty dict if the file doesn't exist. Raise UsageError if it is invalid."""
-    try:
-        document = yaml.load(path.read_text(), _Loader)  # noqa: S506 - a SafeLoader
-    except FileNotFoundError:
-        return {}
-    except OSError as error:
-        raise UsageError(f"can't read the kubeconfig {path}: {error.strerror}") from error
-    except yaml_loader.ERRORS as error:
-        raise UsageError(f"the kubeconfig {path} is not valid YAML", hint=HINT) from error
+    document = kubeconfig_yaml.read(path)
     if document is None:
         return {}
     if not isinstance(document, dict) or not all(_is_list_of_named(document.get(s)) for s in SECTIONS):
@@ -161,7 +142,7 @@ def _write(path: Path, document: Document) -> None:
         if target.exists():
             owner = target.stat()
             os.fchown(file.fileno(), owner.st_uid, owner.st_gid)
-        yaml.safe_dump(document, file, sort_keys=False)
+        file.write(kubeconfig_yaml.dump(document))
         file.flush()
         os.fsync(file.fileno())
     partial.replace(target)

@@ -271,8 +271,8 @@ def test_interrupted_log_is_error(tmp_path: Path, authority: CertificateFiles) -
     ("content", "says"),
     [
         pytest.param("", "found no contexts in", id="an empty file"),
-        pytest.param("contexts: [", "not valid YAML", id="a file that is not YAML"),
-        pytest.param("just text", "entry is invalid", id="a file that is no mapping"),
+        pytest.param("contexts: [", "invalid YAML", id="a file that is not YAML"),
+        pytest.param("just text", "the content must be a mapping", id="a file that is no mapping"),
         pytest.param("contexts: [{name: eks, context: {}}]\n", "has no context 'aks'", id="another context"),
         pytest.param(
             "contexts: [{name: aks, context: {cluster: c}}]\nclusters: []\n",
@@ -280,7 +280,7 @@ def test_interrupted_log_is_error(tmp_path: Path, authority: CertificateFiles) -
             id="a missing cluster",
         ),
         pytest.param(
-            "contexts: [{name: aks, context: 5}]\nclusters: []\n", "entry is invalid", id="a mistyped context"
+            "contexts: [{name: aks, context: 5}]\nclusters: []\n", "context must be a mapping", id="a mistyped context"
         ),
     ],
 )

@@ -48,5 +48,4 @@ def test_login_error_is_reported_for_its_context_only(tmp_path: Path) -> None:
                 kubeconfig.load("eks", failing)
         finally:
             answer.write_text(CREDENTIAL)
-        configuration, _ = client.result()
-        assert list(configuration.api_key.values()) == ["Bearer t"]
+        assert client.result().get_session().headers == (("Authorization", "Bearer t"),)

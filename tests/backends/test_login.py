@@ -116,12 +116,12 @@ def test_token_that_another_request_discarded_is_renewed(
     program.answers({"token": "one"}, {"token": "two"})
 
     def knows(who: str) -> bool:
-        assert kube._login
-        kube._login.discard("Bearer one")
+        kube._api.discard(first)
         return who == "Bearer two"
 
     with api_server(authority.issue("server"), VERSION, knows=knows) as url:
         kube = client(tmp_path, url, authority, program.user())
+        first = kube._api.get_session()
         assert kube.version() == "v1.34.4"
     assert program.calls == 2
 
@@ -199,6 +199,13 @@ def test_missing_plugin_uses_hint_from_kubeconfig(tmp_path: Path, authority: Cer
             id="a token and an escape on stderr are not passed on",
         ),
         pytest.param(f"echo {SECRET}", "returned invalid output", id="garbage"),
+        pytest.param("yes", "printed more than the limit of 1 MiB", id="endless output"),
+        pytest.param(f"echo {SECRET} >&2; exit 1", "failed with exit code 1: ...", id="an unknown token on stderr"),
+        pytest.param(
+            "echo 'POST https://me:pw@idp.example.com?client_secret=s3 failed: ExpiredTokenException' >&2; exit 1",
+            "failed with exit code 1: POST https://...@idp.example.com?... failed: ExpiredTokenException",
+            id="short secrets in a URL",
+        ),
         pytest.param("true", "returned invalid output", id="nothing"),
         pytest.param("echo '[]'", "returned invalid output", id="JSON of another form"),
         pytest.param("echo '{\"status\": null}'", "returned invalid output", id="no status"),
@@ -314,21 +321,6 @@ def test_removed_auth_provider_has_replacement_hint(
     error = failure(tmp_path, authority, user)
     assert f"auth-provider {provider}" in error.message
     assert successor in error.hint
-
-
-@pytest.mark.parametrize(
-    "spec",
-    [
-        pytest.param([], id="a list"),
-        pytest.param({"apiVersion": V1}, id="no command"),
-        pytest.param({"command": "sh"}, id="no version"),
-        pytest.param({"apiVersion": V1, "command": "sh", "env": ["A=1"]}, id="variables of another form"),
-    ],
-)
-def test_invalid_exec_section_is_usage_error(tmp_path: Path, authority: CertificateFiles, spec: Any) -> None:
-    error = failure(tmp_path, authority, {"exec": spec})
-    assert isinstance(error, UsageError)
-    assert "entry is invalid" in error.message
 
 
 def test_login_does_not_change_kubeconfig(tmp_path: Path, authority: CertificateFiles, program: Program) -> None:

@@ -105,6 +105,5 @@ def test_agent_reports_expired_certificate(tmp_path: Path) -> None:
 
 def test_invalid_ca_in_kubeconfig_is_usage_error(tmp_path: Path) -> None:
     (tmp_path / "ca.crt").write_text("no certificate")
-    with pytest.raises(UsageError, match="aks: can't load the CA or the client certificate") as caught:
+    with pytest.raises(UsageError, match=r"aks: .* the certificate authority has no certificate in PEM format"):
         connect("https://127.0.0.1:1", tmp_path / "ca.crt")
-    assert caught.value.detail

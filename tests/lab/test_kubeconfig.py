@@ -15,6 +15,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from meshkit import kubeconfig_yaml
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.lab import kubeconfig
 
@@ -133,7 +134,7 @@ def test_merge_and_remove_keep_other_entries(names: list[str]) -> None:
     before["current-context"] = names[0] if names else ""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder, "config")
-        path.write_text(yaml.safe_dump(before))
+        path.write_text(kubeconfig_yaml.dump(before))
         kubeconfig.merge(path, entries("lab"))
         assert "lab" in {c["name"] for c in read(path)["contexts"]}
         kubeconfig.remove(path, "lab")
