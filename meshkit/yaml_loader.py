@@ -23,6 +23,7 @@ ERRORS = (yaml.YAMLError, ValueError, LookupError, AttributeError, OverflowError
 
 MAX_DEPTH = 100
 _FORBIDDEN = re.compile("[^\t\n\r -~\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_TOO_DEEP = f"the values are nested too deeply: more than {MAX_DEPTH} levels"
 _QUOTE = "put the value in quotes"
 
 
@@ -192,7 +193,7 @@ class _Composer:
         self._values += values
         self._characters += characters
         if depth > MAX_DEPTH:
-            text = f"the values are nested too deeply: more than {MAX_DEPTH} levels"
+            text = _TOO_DEEP
         elif self._values > self._limits.values:
             text = f"more than {self._limits.values} keys and values, including aliases"
         elif self._characters > self._limits.expanded:
@@ -208,6 +209,8 @@ def _explain(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     line = mark.line + 1 if mark else 0
     if mark and text[mark.index : mark.index + 1] == "\t":
         return YamlError("YAML does not allow tabs here", line, "indent with spaces")
+    if "nesting depth" in f"{error.problem}":  # recent versions of libyaml notice this first
+        return YamlError(_TOO_DEEP, line, "remove values or aliases")
     # Without libyaml, the reason can quote parts of the file. Keep the names of tokens in <>.
     reason = f"{error.problem or error.context}"
     reason = re.sub(r""" (['"])(?!<).{2,}\1""", "", reason) if SAFE is yaml.SafeLoader else reason

@@ -84,6 +84,6 @@ def _format_float32(value: float) -> str:
         rounded = struct.unpack("<f", packed)[0]
         digits = next(n for n in range(1, 10) if struct.pack("<f", float(f"{rounded:.{n}g}")) == packed)
     except OverflowError:
-        raise ValueError(value) from None
+        return ".inf" if value > 0 else "-.inf"
     shortest = float(f"{rounded:.{digits}g}")
     return f"{shortest:.{digits - 1}e}" if abs(shortest) >= 1e6 else f"{shortest:.{max(digits, 6)}g}"  # noqa: PLR2004

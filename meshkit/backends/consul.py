@@ -295,7 +295,7 @@ class ConsulClient:
             raise _create_transport_error(self._datacenter, error) from error
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise MeshkitError(
-                "invalid response from the Consul server", detail=repr(error), scope=self._datacenter
+                "invalid response from the Consul server", detail=type(error).__name__, scope=self._datacenter
             ) from error
 
 

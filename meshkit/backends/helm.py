@@ -109,7 +109,7 @@ class HelmClient:
         command = ["template", name, chart, "--namespace", namespace, "--values", "-"]
 
         async def go() -> list[Manifest]:
-            text = await self._command.run(command, json.dumps(values).encode())
+            text = await self._command.run(command, encode_values(values))
             return [manifest for manifest in yaml.load_all(text, yaml_loader.SAFE) if manifest]
 
         return self._run(go())
@@ -140,7 +140,7 @@ class HelmClient:
             # Helm's validation downloads megabytes of schemas, although the API server validates all fields.
             command.append("--disable-openapi-validation")
             confirm()
-            await self._command.run(command, json.dumps(values).encode())
+            await self._command.run(command, encode_values(values))
 
         with limits(2 * timeout_s, stop):
             self._run(go(), namespace)
@@ -244,7 +244,7 @@ class HelmClient:
         except OSError as error:
             raise MeshkitError(f"can't run helm: {error.strerror or error}", scope=self._context) from error
         except (ValueError, KeyError, TypeError, AttributeError, yaml.YAMLError) as error:
-            raise MeshkitError("can't parse helm's output", detail=repr(error), scope=self._context) from error
+            raise MeshkitError("can't parse helm's output", detail=type(error).__name__, scope=self._context) from error
 
     def _convert(self, error: helm_errors.Error, namespace: str) -> MeshkitError:
         """Return an error with the first line of helm's output as the message and the other lines as the detail."""
@@ -269,3 +269,9 @@ def _get_first_line(error: Exception) -> str:
     stderr = getattr(error, "stderr", b"") or b""
     lines = (stderr.decode(errors="replace").strip() or str(error)).splitlines()
     return lines[0] if lines else type(error).__name__
+
+
+def encode_values(values: Mapping[str, Any]) -> bytes:
+    """Return values as JSON that is also YAML, which has no surrogate pairs and forbids some unescaped characters."""
+    text = json.dumps(values, ensure_ascii=False)
+    return re.sub(r"[\x7f-\x9f\u2028\u2029\ud800-\udfff\ufeff-\uffff]", lambda c: f"\\u{ord(c[0]):04x}", text).encode()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -10,8 +11,10 @@ from pathlib import Path
 import typer
 
 from meshkit.errors import UsageError
+from meshkit.input_files import MIB, read_limited
 
 CA_KEY = "the CA key"
+MAX_BYTES = MIB
 
 
 def ask_passphrase(file: Path | None, *, new: bool = False, what: str = CA_KEY) -> bytes:
@@ -35,11 +38,11 @@ def read_passphrase(file: Path | None, environment: Mapping[str, str]) -> bytes 
         # Kubernetes Secrets from files often end with a newline.
         return environment.get("MESHKIT_CA_PASSPHRASE", "").rstrip("\r\n").encode() or None
     try:
-        content = file.read_bytes()
+        content = read_limited(file, MAX_BYTES)
     except OSError as error:
         raise UsageError(
             f"can't read the passphrase file {file}: {error.strerror}",
-            hint=f"check the path and the file's permissions: ls -l {file}",
+            hint=f"check the path and the file's permissions: ls -l {shlex.quote(str(file))}",
         ) from error
     passphrase = content.rstrip(b"\r\n")
     if not passphrase:

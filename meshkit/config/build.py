@@ -83,11 +83,15 @@ def load(path: Path | str, *, known: Sequence[str] = ()) -> Federation:
 
     A federation in ``known`` already exists and may have only one datacenter.
     """
-    name, read = file.read(path, _EXAMPLE)
+    name, read = file.read(path, _EXAMPLE, _is_for_helm)
     found, faults = _validate(read.data, Path(path).parent, read.problems, known)
     if found is None:
         raise file.create_error(name, read, faults, _EXAMPLE)
     return found
+
+
+def _is_for_helm(where: Where) -> bool:
+    return where[:1] == ("datacenters",) and where[2:3] in (("values",), ("probe",))
 
 
 def _name_datacenters(

@@ -5,25 +5,30 @@ The official chart and meshkit's light chart are both named ``consul``. An annot
 
 from __future__ import annotations
 
+import gzip
+import io
 import re
 import tarfile
+import zlib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-import yaml
-
 from meshkit import yaml_loader
 from meshkit.config.problem import Problem
 from meshkit.consul import official
 from meshkit.errors import PULL_CHART
+from meshkit.input_files import KIB, MIB, format_size
 from meshkit.model import LIGHT_CHART, OFFICIAL_CHART
 
 ANNOTATION = "meshkit.dev/chart"
 """The annotation in the light chart's Chart.yaml, with the value ``light``."""
 
-MAX_BYTES = 64 * 1024
+LIMITS = yaml_loader.Limits(size=64 * KIB)
+MAX_UNPACKED = 16 * MIB
+"""The limits of Chart.yaml, and of the content of a chart's archive."""
+
 _BY_NAME = ("", LIGHT_CHART, OFFICIAL_CHART)
 _REPOSITORY = re.compile(
     r"(?:(?:https|oci)://[^\s@/]+|http://(?:localhost|127\.0\.0\.1|\[::1\])(?::\d+)?)(?:/[^\s@]*)?"
@@ -97,9 +102,10 @@ def read_chart(text: str, folder: Path) -> Chart:
     """Read the chart at a path relative to ``folder``. Raise UnusableError if it is not a Consul chart."""
     try:
         path = (folder / Path(text).expanduser()).resolve()
-        content = _read_archive(path) if path.is_file() else (path / "Chart.yaml").read_bytes()
-        described = yaml.safe_load(content[:MAX_BYTES])
-    except (OSError, RuntimeError, tarfile.TarError, EOFError, *yaml_loader.ERRORS):
+        described = yaml_loader.load(_read_archive(path) if path.is_file() else _read_folder(path), LIMITS)
+    except yaml_loader.YamlError as error:
+        raise UnusableError(f"can't read the chart {text}: {error.locate('Chart.yaml')}") from None
+    except (OSError, RuntimeError, ValueError, tarfile.TarError, EOFError, zlib.error):
         described = None  # also for link loops, unknown home directories and files that are not archives
     if not isinstance(described, Mapping) or not isinstance(described.get("name"), str):
         raise UnusableError(f'expected light, hashicorp, or the directory or .tgz of a chart, not "{text}"')
@@ -111,12 +117,21 @@ def read_chart(text: str, folder: Path) -> Chart:
     return Chart(LIGHT_CHART if light else OFFICIAL_CHART, str(path), version, consul)
 
 
+def _read_folder(path: Path) -> bytes:
+    with (path / "Chart.yaml").open("rb") as file:
+        return file.read(LIMITS.size + 1)
+
+
 def _read_archive(path: Path) -> bytes:
     """Return the Chart.yaml from the top directory of an archive."""
-    with tarfile.open(path, "r:gz") as archive:
+    with gzip.open(path) as compressed:
+        content = compressed.read(MAX_UNPACKED + 1)
+    if len(content) > MAX_UNPACKED:
+        raise UnusableError(f"{path} unpacks to more than {format_size(MAX_UNPACKED)}")
+    with tarfile.open(fileobj=io.BytesIO(content), mode="r:") as archive:
         for member in archive:
             if re.fullmatch(r"(?:\./)?[^/]+/Chart\.yaml", member.name) and (file := archive.extractfile(member)):
-                return file.read(MAX_BYTES)
+                return file.read(LIMITS.size + 1)
     return b""
 
 

@@ -1,44 +1,46 @@
-"""Parse YAML into plain values with their line numbers.
+"""Parse a configuration file into plain values with their line numbers.
 
-Unlike with PyYAML's constructor, duplicate keys are problems, and keys and dates stay strings, so that ``no`` can be a
-datacenter. PyYAML's exceptions are never chained, because they quote lines that may contain secrets.
+Helm values mean what they mean to Helm. Elsewhere, keys are strings, so that ``no`` can be a datacenter, and a value
+is a number or a boolean only if it is one for Helm and in YAML 1.1. Duplicate keys are problems everywhere.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
 import yaml
 
-from meshkit import yaml_loader
+from meshkit import yaml_loader, yaml_scalars
 from meshkit.config.problem import Problem, Where
+from meshkit.yaml_loader import YamlError, get_line
 
-MAX_BYTES = 256 * 1024
-MAX_VALUES = 20_000
-"""Maximum number of values in a document. Nested aliases could otherwise expand to billions of values."""
+LIMITS = yaml_loader.Limits()
 
-_TAG = "tag:yaml.org,2002:"
-_TEXTS = frozenset({f"{_TAG}str", f"{_TAG}timestamp", f"{_TAG}value", f"{_TAG}merge"})
-
-
-class BrokenError(Exception):
-    """The text is not a YAML document."""
-
-    def __init__(self, text: str, line: int = 0, hint: str = "") -> None:
-        super().__init__(text)
-        self.problem = Problem((), text, hint, line)
+_TAGS = {yaml_scalars.PLAIN, "!"} | {
+    f"{yaml_scalars.TAG}{name}" for name in ("str", "int", "float", "bool", "null", "timestamp", "binary")
+}
+_RESOLVER = yaml.resolver.Resolver()
+_LEADING_ZERO = re.compile(r"[-+]?0[0-9_]+")
+_OCTAL = "a leading zero makes a number octal in YAML, so remove the zero"
+_BOOLEAN = "YAML reads yes, no, on and off as true or false, so put text in quotes"
+_NUMBER = "YAML reads this value as a number, so put text in quotes"
 
 
 @dataclass
 class Document:
-    """The values of a YAML document, the line of each key, and the problems of the document."""
+    """The values of a YAML document, the line of each key, and the problems of the document.
+
+    ``ambiguous`` explains the values that may not mean what the user intended.
+    """
 
     data: Any = None
     lines: dict[Where, int] = field(default_factory=dict)
     problems: list[Problem] = field(default_factory=list)
+    ambiguous: dict[Where, str] = field(default_factory=dict)
 
     def line(self, problem: Problem) -> int:
         """Return the line of a problem, or of the nearest parent key whose line is known."""
@@ -48,71 +50,83 @@ class Document:
         return problem.line or self.lines.get(where, 1)
 
 
-def read(content: bytes) -> Document:
-    """Parse the content of a file. Raise BrokenError if it is not a YAML document."""
-    if len(content) > MAX_BYTES:
-        raise BrokenError(f"the file is larger than {MAX_BYTES // 1024} KiB")
-    try:
-        return _Reader(content.decode("utf-8-sig")).read()
-    except yaml.MarkedYAMLError as error:
-        mark = error.problem_mark or error.context_mark
-        raise BrokenError(*_explain(error, mark.line + 1 if mark else 0)) from None
-    except RecursionError:
-        raise BrokenError("the values are nested too deeply") from None
-    except (yaml.YAMLError, ValueError, OverflowError):
-        raise BrokenError("the file is not in UTF-8, or contains a character that YAML does not allow") from None
+def read(content: bytes, is_for_helm: Callable[[Where], bool] = lambda _: False) -> Document:
+    """Parse the content of a file. ``is_for_helm`` selects the keys that hold Helm values. Raise YamlError."""
+    roots = (
+        root for root in yaml_loader.compose(content, LIMITS) if (root.tag, root.value) != (yaml_scalars.PLAIN, "")
+    )
+    root, reader = next(roots, None), _Reader(is_for_helm)
+    if second := next(roots, None):
+        raise YamlError("the file contains more than one document", get_line(second), "remove the --- above")
+    if root:
+        reader.document.data = reader.convert(root, (), get_line(root))
+    return reader.document
 
 
 class _Reader:
     """Convert a document's nodes to values."""
 
-    def __init__(self, text: str) -> None:
-        self._loader = yaml.SafeLoader(text)
-        self._document = Document()
+    def __init__(self, is_for_helm: Callable[[Where], bool]) -> None:
+        self._is_for_helm = is_for_helm
+        self.document = Document()
 
-    def read(self) -> Document:
-        root = self._loader.get_single_node()
-        if root is not None:
-            self._document.data = self._value(root, (), root.start_mark.line + 1)
-        return self._document
-
-    def _value(self, node: yaml.Node, where: Where, line: int) -> Any:
-        self._document.lines[where] = line
-        if len(self._document.lines) > MAX_VALUES:
-            raise BrokenError(f"more than {MAX_VALUES} values, including aliases", line, "remove values or aliases")
+    def convert(self, node: yaml.Node, where: Where, line: int) -> Any:
+        self.document.lines[where] = line
         if isinstance(node, yaml.MappingNode):
-            return self._mapping(node, where)
+            pairs = self._merge(node, where).items()
+            return {name: self.convert(value, (*where, name), get_line(key)) for name, (key, value) in pairs}
         if isinstance(node, yaml.SequenceNode):
-            return [self._value(item, (*where, str(n)), item.start_mark.line + 1) for n, item in enumerate(node.value)]
-        try:
-            value = node.value if node.tag in _TEXTS else self._loader.construct_object(node)
-            json.dumps(value, ensure_ascii=False, allow_nan=False).encode()
-        except (*yaml_loader.ERRORS, TypeError):
-            raise BrokenError("the value has an unknown type or can't be written as JSON", line) from None
+            items = [self.convert(item, (*where, str(n)), get_line(item)) for n, item in enumerate(node.value)]
+            causes = (self.document.ambiguous.get((*where, str(n))) for n in range(len(items)))
+            if cause := next(filter(None, causes), None):
+                self.document.ambiguous[where] = cause
+            return items
+        if node.tag not in _TAGS:
+            raise YamlError("the value has an unknown type, because it starts with !", line, "put the value in quotes")
+        value = yaml_loader.convert_scalar(node)
+        if node.tag != yaml_scalars.PLAIN or self._is_for_helm(where):
+            return value
+        value, cause = _disambiguate(node.value, value)
+        if cause:
+            self.document.ambiguous[where] = cause
         return value
 
-    def _mapping(self, node: yaml.MappingNode, where: Where) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+    def _merge(self, node: yaml.Node, where: Where) -> dict[str, tuple[yaml.Node, yaml.Node]]:
+        """Return the nodes of each key and value, including those of merge keys."""
+        found: dict[str, tuple[yaml.Node, yaml.Node]] = {}
+        own: dict[str, int] = {}
         for key, value in node.value:
-            line = key.start_mark.line + 1
-            if not isinstance(key, yaml.ScalarNode) or not key.value.isprintable():
-                raise BrokenError("a key must be a printable string", line)
-            place = (*where, key.value)
-            if key.value in found:
-                text = f"duplicate key, first used in line {self._document.lines[place]}"
-                self._document.problems.append(Problem(place, text, line=line))
+            if yaml_loader.is_merge(key):
+                for mapping in yaml_loader.list_merged(value):
+                    merged = self._merge(mapping, where)
+                    self._check_order(where, {name: own[name] for name in merged if name in own})
+                    found.update(merged)
+            elif (name := self._convert_key(key, where)) in own:
+                text = f"duplicate key, first used in line {own[name]}"
+                text += "" if name == key.value else f": Helm reads {key.value} as {name}, so put the key in quotes"
+                self.document.problems.append(Problem((*where, name), text, line=get_line(key)))
             else:
-                found[key.value] = self._value(value, place, line)
+                found[name], own[name] = (key, value), get_line(key)
         return found
 
+    def _check_order(self, where: Where, replaced: dict[str, int]) -> None:
+        """Report keys that a later merge key sets again. Helm uses the merged value, but YAML's standard does not."""
+        if not self._is_for_helm(where):
+            text = "the merge key << below sets this key again, so move << above this key"
+            self.document.problems += [Problem((*where, name), text, line=line) for name, line in replaced.items()]
 
-def _explain(error: yaml.MarkedYAMLError, line: int) -> tuple[str, int, str]:
-    """Return the text, line and hint for a syntax error."""
-    reason = f"{error.problem or error.context}"
-    if "'\\t'" in reason:
-        return "YAML does not allow tabs here", line, "indent with spaces"
-    if "another document" in reason:
-        return "the file contains more than one document", line, "remove the line ---"
-    # Remove quoted parts of the file, which may be secrets, but keep the names of tokens in <>.
-    reason = re.sub(r""" (['"])(?!<).{2,}\1""", "", reason)
-    return f"invalid YAML: {reason}", line, "check indentation, quotes and colons in this line and the one before it"
+    def _convert_key(self, key: yaml.Node, where: Where) -> str:
+        if not isinstance(key, yaml.ScalarNode) or not key.value.isprintable():
+            raise YamlError("a key must be a printable string", get_line(key))
+        return yaml_loader.convert_key(key) if self._is_for_helm(where) else str(key.value)
+
+
+def _disambiguate(text: str, value: yaml_scalars.Scalar) -> tuple[yaml_scalars.Scalar, str]:
+    """Return the value of a plain scalar outside Helm values, and why it may not be what the user intended."""
+    if _LEADING_ZERO.fullmatch(text) and not (isinstance(value, int) and abs(value) < 8):  # noqa: PLR2004 - octal
+        return text, _OCTAL
+    if value is None or isinstance(value, str) or text.lower() == json.dumps(value):
+        return value, ""
+    if _RESOLVER.resolve(yaml.ScalarNode, text, (True, False)).endswith(":str"):  # type: ignore[no-untyped-call]
+        return text, ""
+    return value, _BOOLEAN if isinstance(value, bool) else _NUMBER

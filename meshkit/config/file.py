@@ -3,28 +3,30 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from meshkit.config import document
-from meshkit.config.document import BrokenError, Document
-from meshkit.config.problem import Problem, create_usage_error
+from meshkit.config.document import Document
+from meshkit.config.problem import Problem, Where, create_usage_error
 from meshkit.errors import UsageError
+from meshkit.yaml_loader import YamlError
 
 STDIN = "-"
 
 
-def read(path: Path | str, example: str) -> tuple[str, Document]:
+def read(
+    path: Path | str, example: str, is_for_helm: Callable[[Where], bool] = lambda _: False
+) -> tuple[str, Document]:
     """Read a YAML file, or standard input for ``-``. Return the file's name and content.
 
     Raise UsageError if the file can't be read, is empty or is not YAML. ``example`` is the default hint.
     """
     name = "standard input" if str(path) == STDIN else str(path)
     try:
-        found = document.read(_read_bytes(Path(path), name, example))
-    except BrokenError as error:
-        line = f":{error.problem.line}" if error.problem.line else ""
-        raise UsageError(f"{name}{line}: {error.problem.text}", hint=error.problem.hint or example) from None
+        found = document.read(_read_bytes(Path(path), name, example), is_for_helm)
+    except YamlError as error:
+        raise UsageError(error.locate(name), hint=error.hint or example) from None
     if found.data is None and not found.problems:
         raise UsageError(f"{name}: the file is empty", hint=example)
     return name, found
@@ -35,18 +37,19 @@ def create_error(name: str, found: Document, problems: Sequence[Problem], exampl
 
     def format_problem(problem: Problem) -> str:
         key = f"{'.'.join(problem.where)}: " if problem.where else ""
-        return f"{name}:{found.line(problem)}: {key}{problem.text}"
+        cause = f" ({found.ambiguous[problem.where]})" if problem.where in found.ambiguous else ""
+        return f"{name}:{found.line(problem)}: {key}{problem.text}{cause}"
 
     return create_usage_error(name, sorted(problems, key=found.line), format_problem, example)
 
 
 def _read_bytes(path: Path, name: str, example: str) -> bytes:
-    """Return the first ``MAX_BYTES`` + 1 bytes of a file."""
+    """Return the content of a file, up to one byte more than the limit."""
     try:  # the path may be an endless pipe or device
         if str(path) == STDIN:
-            return sys.stdin.buffer.read(document.MAX_BYTES + 1)
+            return sys.stdin.buffer.read(document.LIMITS.size + 1)
         with path.open("rb") as file:
-            return file.read(document.MAX_BYTES + 1)
+            return file.read(document.LIMITS.size + 1)
     except FileNotFoundError as error:
         raise UsageError(f"{name}: file not found", hint=example) from error
     except (OSError, ValueError) as error:

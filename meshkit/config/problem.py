@@ -9,6 +9,9 @@ from meshkit.errors import UsageError
 
 Where = tuple[str, ...]
 
+MAX_PROBLEMS = 100
+"""The most problems that an error lists."""
+
 
 @dataclass(frozen=True)
 class Problem:
@@ -24,10 +27,11 @@ def create_usage_error(
     subject: str, problems: Sequence[Problem], format_problem: Callable[[Problem], str], hint: str
 ) -> UsageError:
     """Return one error for all problems of a file or the arguments. ``hint`` is the default hint."""
-    lines = list(dict.fromkeys(_escape(format_problem(problem)) for problem in problems))
+    lines = list(dict.fromkeys(_escape(format_problem(problem)) for problem in problems[:MAX_PROBLEMS]))
     if len(lines) == 1:
         return UsageError(lines[0], hint=problems[0].hint or hint)
-    return UsageError(f"{subject}: {len(lines)} problems", hint=hint, detail="\n".join(lines))
+    count = f"more than {MAX_PROBLEMS}" if len(problems) > MAX_PROBLEMS else len(lines)
+    return UsageError(f"{subject}: {count} problems", hint=hint, detail="\n".join(lines))
 
 
 def _escape(text: str) -> str:

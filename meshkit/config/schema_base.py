@@ -14,7 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails, PydanticCustomError
 
-from meshkit.config.problem import Problem, Where
+from meshkit.config.problem import MAX_PROBLEMS, Problem, Where
 from meshkit.consul.names import LEGAL_NAME, MAX_NAME_LENGTH
 
 MAX_VALUE_LENGTH = 60
@@ -52,9 +52,10 @@ def create_validation_error(text: str) -> PydanticCustomError:
 
 def problems(error: ValidationError, root: type[SchemaModel], hidden: Callable[[Where], bool]) -> Iterator[Problem]:
     """Yield the problems of a document with the schema ``root``. Never show values of ``hidden`` keys."""
-    for found in error.errors(include_url=False):
+    for found in error.errors(include_url=False)[: MAX_PROBLEMS + 1]:
         where = tuple(str(part) for part in found["loc"])
-        yield Problem(where, _text(found, where, root, hidden))
+        is_unquoted = found["type"] == "string_type" and isinstance(found["input"], int | float)
+        yield Problem(where, _text(found, where, root, hidden), "put the value in quotes" if is_unquoted else "")
 
 
 def format_value(value: Any) -> str:
@@ -84,6 +85,8 @@ def _text(found: ErrorDetails, where: Where, root: type[SchemaModel], hidden: Ca
     _, expected = _find_schema(root, where)
     if kind == "missing":
         return f"missing, expected {expected}"
+    if kind == "too_long" and isinstance(found["input"], list):
+        return f"expected {expected}, but the list has {len(found['input'])} entries"
     value = "" if hidden(where) else f", not {format_value(found['input'])}"
     return f"expected {expected}{value}"
 

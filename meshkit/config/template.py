@@ -12,6 +12,7 @@ import yaml
 from meshkit.config.build import SETTINGS, from_arguments
 from meshkit.consul import official
 from meshkit.model import Datacenter, Federation
+from meshkit.yaml_text import dump_yaml
 
 _PLAIN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@/-]*")
 
@@ -96,8 +97,7 @@ def dump(federation: Federation) -> str:
         "datacenters": {dc.name: {"context": dc.context, **_get_settings(dc)} for dc in federation.datacenters},
     }
     document = {key: value for key, value in document.items() if value}
-    text: str = yaml.safe_dump(document, sort_keys=False, allow_unicode=True)
-    return text
+    return dump_yaml(document)
 
 
 def _get_settings(datacenter: Datacenter) -> dict[str, Any]:

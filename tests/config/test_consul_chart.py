@@ -59,8 +59,8 @@ WRONG = {
     "another chart": ("{name: mysql, version: 1.0.0}", {}, "contains the chart mysql instead of consul"),
     "a chart of an unknown minor": ("{name: consul, version: 1.2.3}", {}, "contains the official chart 1.2.3, which"),
     "an empty Chart.yaml": ("", {}, "--chart: expected light, hashicorp, or the directory or .tgz of a chart"),
-    "a Chart.yaml that is no YAML": ("{", {}, "--chart: expected light, hashicorp, or the directory"),
-    "a tag without a value": ("version: !!int", {}, "--chart: expected light, hashicorp, or the directory"),
+    "a Chart.yaml that is no YAML": ("{", {}, "Chart.yaml:2: invalid YAML"),
+    "a tag without a value": ("version: !!int", {}, "Chart.yaml:1: the value has an unknown type"),
     "another version beside it": (OFFICIAL, {"chart_version": "2.0.3"}, "contains version 1.9.11"),
     "a repository beside it": (OFFICIAL, {"chart_repo": "https://r.example"}, "can't be set for the chart in"),
 }

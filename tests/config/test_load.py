@@ -14,7 +14,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from meshkit.config.build import load
-from meshkit.config.document import MAX_BYTES
+from meshkit.config.document import LIMITS
 from meshkit.errors import UsageError
 from meshkit.model import Federation
 
@@ -189,31 +189,30 @@ WRONG = {
         GOOD + "    values: {a: .nan}\n",
         "5: the value has an unknown type",
     ),
-    "a tag": (GOOD + "    values: {a: !!binary aGk=}\n", "5: the value has an unknown type"),
+    "a tag": (GOOD + "    values: {a: !secret b}\n", "5: the value has an unknown type"),
     "a tag that does not fit": (
         GOOD + "    values: {a: !!int x}\n",
         "5: the value has an unknown type",
     ),
     "a tag without a value": (GOOD + "    servers: !!int\n", "5: the value has an unknown type"),
-    "a number that overflows": (GOOD + f"    servers: 1{':0' * 200}.0\n", "5: the value has an unknown type"),
+    "a number that overflows": (GOOD + "    servers: 1.0e+999\n", "5: datacenters.eks.servers: expected 1, 3 or 5"),
     "a template that nobody filled in": (
         GOOD + "    values: {a: {{ .b }} }\n",
         "5: a key must be a printable string",
     ),
-    "a merge key": (GOOD + "    <<: {}\n", "5: datacenters.eks.<<: unknown key"),
     "a list": ("- a\n- b\n", "1: expected keys such as federation and datacenters, not a list"),
     "a text": ("hello\n", '1: expected keys such as federation and datacenters, not "hello"'),
     "a tab": (GOOD + "\tx: 1\n", "5: YAML does not allow tabs here"),
     "broken YAML": (GOOD + "x: [1,\n", "6: invalid YAML: "),
-    "a colon too many": (GOOD + "x: y: z\n", "5: invalid YAML: mapping values are not allowed here"),
+    "a colon too many": (GOOD + "x: y: z\n", "5: invalid YAML: mapping values are not allowed"),
     "an unknown alias": (GOOD + "x: *y\n", "5: invalid YAML: found undefined alias"),
-    "two documents": (GOOD + "---\n" + GOOD, "5: the file contains more than one document"),
+    "two documents": (GOOD + "---\n" + GOOD, "6: the file contains more than one document"),
     "a document that nests without end": ("a: " + "[" * 5000, "nested too deeply"),
-    "aliases that unfold to billions": (BOMB, "more than 20000 values, including aliases"),
-    "an alias of itself": ("a: &x [*x]\n", "nested too deeply"),
-    "half a character": (GOOD + '    values: {a: "\\ud800"}\n', "5: the value has an unknown type"),
+    "aliases that unfold to billions": (BOMB, "more than 100000 keys and values, including aliases"),
+    "an alias of itself": ("a: &x [*x]\n", "an alias refers to a value that contains the alias"),
+    "half a character": (GOOD + '    values: {a: "\\ud800"}\n', "5: invalid YAML: found invalid Unicode character"),
     "a null byte": ("a: b\n\x00", "a character that YAML does not allow"),
-    "no UTF-8": (b"a: b\n\xff\xfe", "a character that YAML does not allow"),
+    "no UTF-8": (b"a: b\n\xff\xfe", "not in UTF-8 or UTF-16"),
 }
 
 
@@ -230,7 +229,7 @@ def test_problem_is_reported_with_line_and_key(mesh: Path, text: str | bytes, ex
 UNREADABLE = {
     "empty": (b"", "mesh.yaml: the file is empty"),
     "only comments": (b"# nothing\n---\n", "mesh.yaml: the file is empty"),
-    "huge": (b"#" * (MAX_BYTES + 1), "mesh.yaml: the file is larger than 256 KiB"),
+    "huge": (b"#" * (LIMITS.size + 1), "mesh.yaml: the file is larger than 1 MiB"),
 }
 
 

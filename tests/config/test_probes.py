@@ -234,16 +234,15 @@ WRONG = {
     ),
     "a key given twice": (TCP + "    name: y\n", "4: probes.0.name: duplicate key, first used in line 2"),
     "a tab": (TCP + "\tevery: 1s\n", "4: YAML does not allow tabs here"),
-    "a second document": (TCP + "---\n" + TCP, "4: the file contains more than one document"),
-    "aliases that unfold without end": (BOMB, "more than 20000 values, including aliases"),
-    "an alias of itself": ("probes: &x [*x]\n", "nested too deeply"),
-    "a merge key": (TCP + "    <<: {}\n", "4: probes.0.<<: unknown key"),
-    "a tag": (TCP + "    every: !!binary aGk=\n", "4: the value has an unknown type"),
+    "a second document": (TCP + "---\n" + TCP, "5: the file contains more than one document"),
+    "aliases that unfold without end": (BOMB, "more than 100000 keys and values, including aliases"),
+    "an alias of itself": ("probes: &x [*x]\n", "contains the alias"),
+    "a tag": (TCP + "    every: !secret b\n", "4: the value has an unknown type"),
     "a null byte": (TCP + "\x00", "a character that YAML does not allow"),
-    "no UTF-8": (TCP.encode() + b"\xff\xfe", "a character that YAML does not allow"),
+    "no UTF-8": (TCP.encode() + b"\xff\xfe", "not in UTF-8 or UTF-16"),
     "empty": (b"", "the file is empty"),
     "only comments": (b"# nothing\n", "the file is empty"),
-    "too large": (b"#" * 300_000, "larger than 256 KiB"),
+    "too large": (b"#" * 2_000_000, "larger than 1 MiB"),
 }
 
 
@@ -320,7 +319,7 @@ def test_ordinary_values_are_not_taken_for_secrets(file: Path) -> None:
 def test_number_of_series_is_limited(file: Path) -> None:
     many = tuple(f"dc{n}" for n in range(MAX_SERIES // len(LAYERS) + 2))
     error = refused(file, ENTRY + "    layers: all\n", many)
-    assert re.match(r"probes.yaml: \d+ problems", error.message)
+    assert re.match(r"probes.yaml: more than 100 problems", error.message)
     assert f"{(len(many) - 1) * len(LAYERS)} series from dc0, but an agent stores at most {MAX_SERIES}" in error.detail
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from meshkit.backends.base import Manifest
 from meshkit.consul.values import Values, merge
 from meshkit.federation.gitops.rendering import RenderedDatacenter, RenderedRelease, Repository
-from meshkit.federation.gitops.yaml_text import dump_yaml
+from meshkit.yaml_text import dump_yaml
 
 NAMESPACE = "argocd"
 WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import shlex
 import threading
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -93,7 +94,7 @@ def get_consul_version(federation: Federation, helm: Helm) -> str:
 
 def _check_chart(path: Path, federation: Federation) -> None:
     """Raise MeshkitError if the path does not contain the expected chart, for example after a partial download."""
-    hint = f"delete the file, so that the next run downloads the chart again: rm {path}"
+    hint = f"delete the file, so that the next run downloads the chart again: rm {shlex.quote(str(path))}"
     if federation.chart_path:
         hint = "pass the chart's current path: --chart PATH"
     try:
@@ -114,7 +115,7 @@ def _check_digest(path: Path) -> None:
         raise MeshkitError(
             f"{path} differs from the chart that meshkit downloaded first",
             hint="find out whether this file or the chart in the repository was changed. To accept the repository's "
-            f"current chart, run: rm {path} {record}",
+            f"current chart, run: rm {shlex.join(map(str, (path, record)))}",
         )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shlex
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -130,13 +131,17 @@ def _convert_errors(action: str, path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         reason = "it is a symbolic link" if error.errno == errno.ELOOP else str(error.strerror).lower()
-        raise MeshkitError(f"can't {action} {path}: {reason}", hint=f"check the path: ls -ld {path}") from error
+        raise MeshkitError(
+            f"can't {action} {path}: {reason}", hint=f"check the path: ls -ld {shlex.quote(str(path))}"
+        ) from error
 
 
 def _check_private(path: Path, found: os.stat_result) -> None:
     if stat.S_ISLNK(found.st_mode):
         raise MeshkitError(f"{path} is a symbolic link", hint="replace the link with the directory to which it points")
     if found.st_uid != os.geteuid():
-        raise MeshkitError(f"{path} belongs to another user", hint=f"check the owner: ls -ld {path}")
+        raise MeshkitError(f"{path} belongs to another user", hint=f"check the owner: ls -ld {shlex.quote(str(path))}")
     if found.st_mode & OTHERS:
-        raise MeshkitError(f"other users can access {path}", hint=f"restrict the permissions: chmod -R go= {path}")
+        raise MeshkitError(
+            f"other users can access {path}", hint=f"restrict the permissions: chmod -R go= {shlex.quote(str(path))}"
+        )

@@ -7,6 +7,8 @@ from typing import Any
 
 import yaml
 
+from meshkit import yaml_scalars
+
 
 class _Dumper(yaml.SafeDumper):
     """A YAML writer without anchors, which are unusual in manifests."""
@@ -18,7 +20,9 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    style = "|" if "\n" in text else None
+    style = "|" if "\n" in text else None if isinstance(yaml_scalars.resolve(text), str) else "'"
+    if any(character in text for character in "\x85\u2028\u2029"):  # YAML 1.1 treats these as line breaks
+        style = '"'
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 

@@ -1,0 +1,91 @@
+"""Test the forms and limits of YAML in configuration files. integration/contract/test_yaml.py compares with Helm."""
+
+from __future__ import annotations
+
+import codecs
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from fuzz.mutation import mutate
+from fuzz.targets import yaml_files
+from meshkit.config import build, probes, template
+from meshkit.errors import UsageError
+from meshkit.model import Federation
+
+GOOD = "datacenters:\n  aks: &aks {context: aks, servers: 3}\n  eks:\n    context: eks\n"
+
+
+def load(folder: Path, content: str | bytes) -> Federation:
+    (folder / "mesh.yaml").write_bytes(content if isinstance(content, bytes) else content.encode())
+    return build.load(folder / "mesh.yaml")
+
+
+FORMS = {
+    "UTF-8 with a byte order mark": GOOD.encode("utf-8-sig"),
+    "UTF-16 from PowerShell": GOOD.replace("\n", "\r\n").encode("utf-16"),
+    "UTF-16 in big endian": codecs.BOM_UTF16_BE + GOOD.encode("utf-16-be"),
+    "tabs": GOOD.replace(": ", ":\t").replace("eks\n", "eks\t# comment\t\n"),
+    "empty documents": f"---\n# header\n---\n{GOOD}---\n# the end\n",
+    "a merge key": GOOD.replace(
+        "context: aks, servers: 3", "<<: [{servers: 3}, {servers: 5, context: b}], context: aks"
+    ),
+}
+
+
+@pytest.mark.parametrize("content", FORMS.values(), ids=FORMS.keys())
+def test_form_does_not_change_the_meaning(tmp_path: Path, content: str | bytes) -> None:
+    assert load(tmp_path, content) == load(tmp_path, GOOD)
+
+
+@pytest.mark.parametrize("text", ["y", "n", "010", "089", "1e3", "0o17", "1:30", "2020-01-01"])
+def test_text_needs_no_quotes(tmp_path: Path, text: str) -> None:
+    assert load(tmp_path, GOOD.replace("context: eks", f"context: {text}")).datacenters[1].context == text
+
+
+BOMB = f"    values:\n      s: &s {'x' * 100_000}\n      a: [{'*s,' * 100}]\n"
+CHAIN = "".join(f"      a{n + 1}: &a{n + 1} {{<<: *a{n}}}\n" for n in range(100))
+PROBLEMS = {
+    "octal": ("gatewayPort: 0443\n", 'not "0443" (a leading zero makes a number octal'),
+    "boolean": ("primary: no\n", "not false (YAML reads yes, no, on and off as true or false, so put text in quotes)"),
+    "boolean in a list": ("failover: {web: [no]}\n", "(YAML reads yes, no, on and off"),
+    "version": ("chartVersion: 1.20\n", "not 1.2 (YAML reads this value as a number, so put text in quotes)"),
+    "late merge key": ("    <<: *aks\n", ":4: datacenters.eks.context: the merge key << below sets this key again"),
+    "merge of a text": ("    <<: aks\n", ":5: the merge key << needs a mapping"),
+    "equal keys for Helm": ("    values: {y: 1, on: 2}\n", "Helm reads on as true, so put the key in quotes"),
+    "control character": ("# \x1b\n", ":5: the line contains a character that YAML does not allow: U+001B"),
+    "aliases of a long text": (BOMB, "aliases expand the file to more than 8 MiB"),
+    "chain of merge keys": (f"    values:\n      a0: &a0 {{}}\n{CHAIN}", "more than 100 levels"),
+    "endless nesting": ("a: " + "[" * 500_000, "more than 100 levels"),
+    "many problems": ("".join(f"key{n}: 1\n" for n in range(500)), "more than 100 problems"),
+}
+
+
+@pytest.mark.parametrize(("text", "expected"), PROBLEMS.values(), ids=PROBLEMS.keys())
+def test_error_names_the_cause(tmp_path: Path, text: str, expected: str) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(tmp_path, GOOD + text)
+    assert expected in caught.value.message + caught.value.detail
+
+
+def test_number_for_text_has_hint_to_quote_it(tmp_path: Path) -> None:
+    with pytest.raises(UsageError) as caught:
+        load(tmp_path, f"{GOOD}federation: 2024\n")
+    assert caught.value.hint == "put the value in quotes"
+
+
+def test_error_counts_too_many_probes(tmp_path: Path) -> None:
+    (tmp_path / "probes.yaml").write_text("probes:\n" + "".join(f"- {{name: p{n}, service: a}}\n" for n in range(201)))
+    with pytest.raises(UsageError, match=r"1 to 200 entries.*but the list has 201 entries"):
+        probes.load(tmp_path / "probes.yaml", ["aks", "eks"])
+
+
+def test_written_file_keeps_ambiguous_text(tmp_path: Path) -> None:
+    federation = load(tmp_path, GOOD + "    values: {'y': ['n', '1e3', '0o17', '089', '<<'], '<<': 0644}\n")
+    assert load(tmp_path, template.dump(federation)).datacenters[1].values == federation.datacenters[1].values
+
+
+def test_mutated_files_are_read_or_refused() -> None:
+    for seed in range(200):
+        yaml_files.read(mutate(Random(seed), yaml_files.SEEDS, yaml_files.WORDS))
