@@ -141,15 +141,12 @@ def test_unreachable_repository_needs_local_chart(meshkit: Meshkit, installed: F
     assert installed.federation.chart_path == str(CHART)
 
 
-def test_unknown_value_is_refused_before_changes(meshkit: Meshkit, installed: FakeFederation, theirs: Made) -> None:
-    given = values("eks", connectInject={"enabeld": True})
+def test_plan_lists_value_that_the_chart_ignores(meshkit: Meshkit, installed: FakeFederation, theirs: Made) -> None:
+    given = values("eks", controller={"enabled": True})
     install(installed.clusters["eks"], installed.wan.helms["eks"], theirs, given, with_key=False)
-    before = list_objects(installed)
-    result = meshkit("federate", "--adopt", "aks", "eks", "--yes")
-    assert result.code == 1
-    assert "connectInject.enabeld" in result.err
-    assert list_objects(installed) == before
-    assert not installed.state.path.exists()
+    result = meshkit("federate", "--adopt", "aks", "eks", "--dry-run")
+    assert result.code == 0, result.err
+    assert "eks: meshkit removes controller from the release" in result.out
 
 
 def test_preflight_problem_is_refused_before_changes(meshkit: Meshkit, installed: FakeFederation) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar
 
 from meshkit.backends.base import Helm, InstalledChart, Kube, Manifest, Ref
@@ -16,6 +16,7 @@ from meshkit.consul import images
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.consul.values import get_value
 from meshkit.errors import MeshkitError
+from meshkit.federation.adopt import server_settings
 from meshkit.federation.preflight import cluster_facts
 from meshkit.federation.preflight.cluster_facts import Marker
 from meshkit.federation.removal.custom_resources import RELEASE_NAME_ANNOTATION
@@ -55,7 +56,8 @@ class ClusterSecrets:
 class Installation:
     """The Consul installation of a cluster. The names of its objects start with ``prefix``.
 
-    ``chart`` is None if Consul was not installed as a Helm release.
+    ``chart`` is None if Consul was not installed as a Helm release. ``volumes`` are the settings in the
+    volumes that servers load.
     """
 
     context: str
@@ -69,11 +71,19 @@ class Installation:
     chart: InstalledChart | None = None
     marker: Marker | None = None
     has_expired_ca: bool = False
+    volumes: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+
+    @property
+    def settings(self) -> Mapping[str, Any]:
+        """Return the user's Consul settings, which override those from the chart's values."""
+        loaded = {key: value for settings in self.volumes.values() for key, value in settings.items()}
+        return loaded | (server_settings.parse_json(get_value(self.values, "server.extraConfig")) or {})
 
     @property
     def datacenter(self) -> str:
         """Return the datacenter's name in Consul."""
-        return str(get_value(self.values, "global.datacenter") or DEFAULT_DATACENTER)
+        name = self.settings.get("datacenter") or get_value(self.values, "global.datacenter")
+        return str(name or DEFAULT_DATACENTER)
 
     @property
     def is_federated(self) -> bool:
@@ -83,7 +93,9 @@ class Installation:
     @property
     def primary_datacenter(self) -> str:
         """Return the primary datacenter's name if this installation is a secondary, or an empty string."""
-        return str(get_value(self.values, "global.federation.primaryDatacenter") or "") if self.is_federated else ""
+        value = get_value(self.values, "global.federation.primaryDatacenter") if self.is_federated else ""
+        name = server_settings.get_primary(self.settings) or str(value or "").lower()
+        return "" if name == self.datacenter.lower() else name
 
     def is_enabled(self, path: str) -> bool:
         """Return whether a Helm value is set to true."""
@@ -114,8 +126,9 @@ def _read_installation(kube: Kube, helm: Helm, servers: Manifest) -> Installatio
     labels, annotations = meta.get("labels") or {}, meta.get("annotations") or {}
     release = str(annotations.get(RELEASE_NAME_ANNOTATION) or labels.get("release") or "")
     chart = helm.chart(release, namespace) if release else None
-    values = helm.values(release, namespace) if chart else {}
     prefix = str(meta["name"]).removesuffix("-server")
+    given = helm.values(release, namespace) if chart else {}
+    values = server_settings.render_extra_config(kube, namespace, prefix, given)
     version = images.get_server_version(servers["spec"]["template"]["spec"]["containers"])
     secrets = _read_secrets(kube, namespace, prefix, values)
     return Installation(
@@ -130,6 +143,7 @@ def _read_installation(kube: Kube, helm: Helm, servers: Manifest) -> Installatio
         chart=chart,
         marker=cluster_facts.read_marker(kube, namespace),
         has_expired_ca=bool(secrets.fingerprint) and inspect.inspect(secrets.ca).not_after <= kube.clock(),
+        volumes=server_settings.read_volumes(kube, namespace, values),
     )
 
 

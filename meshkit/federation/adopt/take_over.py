@@ -6,51 +6,30 @@ changed, so users can run ``federate --adopt`` again after an interruption.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from meshkit.consul.values import Values, get_value, merge
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.federation.adopt import validation
 from meshkit.federation.adopt.installation import Installation
+from meshkit.federation.adopt.user_values import select_user_values
 from meshkit.federation.state.secrets import FederationSecrets
 from meshkit.federation.state.state_directory import State
 from meshkit.model import OFFICIAL_CHART, Datacenter, Federation
 from meshkit.pki import inspect
 from meshkit.pki.material import Token
 
-MANAGED_VALUES = (
-    "global.name",
-    "global.datacenter",
-    "global.tls.enabled",
-    "global.tls.caCert",
-    "global.tls.caKey",
-    "global.gossipEncryption",
-    "global.acls.manageSystemACLs",
-    "global.acls.bootstrapToken",
-    "global.acls.replicationToken",
-    "global.acls.createReplicationToken",
-    "global.federation",
-    "server.replicas",
-    "server.bootstrapExpect",
-    "server.serverCert",
-    "meshGateway.enabled",
-    "meshGateway.replicas",
-    "meshGateway.containerPort",
-    "meshGateway.wanAddress",
-)
-"""Helm values that meshkit sets or removes. The CA key is removed, because no cluster needs it after the adoption."""
-
-FEDERATION_CONFIG = "serverConfigJSON"
-"""The key in the chart's federation Secret that contains the gateway addresses from before the adoption."""
+PRIMARY_VALUES = ("global.federation.createFederationSecret", "global.acls.createReplicationToken")
+"""Helm values that only a primary needs."""
 
 
 def choose_primary(found: Sequence[Installation], wanted: str, begun: Federation | None = None) -> str:
     """Return the name of the primary datacenter.
 
     If the adoption has begun, the federation keeps its primary. Otherwise, use the requested datacenter. By default,
-    use the primary of an installation that is already a secondary, or else the first installation.
+    use the primary of an installation that is already a secondary, or else the first installation that is
+    best prepared to be a primary.
     """
     if wanted and wanted not in {one.datacenter for one in found}:
         names = ", ".join(one.datacenter for one in found)
@@ -60,7 +39,8 @@ def choose_primary(found: Sequence[Installation], wanted: str, begun: Federation
             f"the primary is {begun.primary.name} and can't be changed to {wanted}", hint="leave out --primary"
         )
     primaries = [one.primary_datacenter for one in found if one.primary_datacenter]
-    return begun.primary.name if begun else wanted or next(iter(primaries), found[0].datacenter)
+    prepared = max(found, key=lambda one: (any(map(one.is_enabled, PRIMARY_VALUES)), one.is_federated))
+    return begun.primary.name if begun else wanted or next(iter(primaries), prepared.datacenter)
 
 
 @dataclass(frozen=True)
@@ -93,7 +73,7 @@ def create_federation(found: Sequence[Installation], name: str, primary: str, so
             servers=one.servers,
             gateways=int(get_value(one.values, "meshGateway.replicas") or 1),
             api_server=str(get_value(one.values, "global.federation.k8sAuthMethodHost") or ""),
-            values=merge(_select_chart_defaults(one), select_user_values(one.values).values),
+            values=merge(_select_chart_defaults(one), select_user_values(one.values, version).values),
         )
         for one in found
     )
@@ -162,9 +142,15 @@ def list_consequences(found: Sequence[Installation], federation: Federation) -> 
                 f"{one.datacenter}: the primary's ACL tokens, policies, config entries and intentions replace those of "
                 "this datacenter, and its services get new certificates"
             )
-        dropped = select_user_values(one.values).dropped
-        if dropped:
-            listed = ", ".join(dropped)
+        selected = select_user_values(one.values, federation.chart_version)
+        if selected.unknown:
+            listed = ", ".join(selected.unknown)
+            lines.append(
+                f"{one.datacenter}: meshkit removes {listed} from the release, "
+                f"because chart {federation.chart_version} has no such values"
+            )
+        if selected.dropped:
+            listed = ", ".join(selected.dropped)
             lines.append(f"{one.datacenter}: meshkit sets or removes {listed}. All other Helm values are kept")
     lines.append("all Helm releases are upgraded, which restarts Consul servers, mesh gateways and injectors")
     lines.append("each datacenter gets an additional load balancer for its mesh gateways, which meshkit manages")
@@ -173,52 +159,3 @@ def list_consequences(found: Sequence[Installation], federation: Federation) -> 
 
 def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) if part.isdigit() else 0 for part in version.replace("-", ".").split("."))
-
-
-@dataclass(frozen=True)
-class UserValues:
-    """The user's Helm values to keep. ``dropped`` are the paths of the removed values."""
-
-    values: Values
-    dropped: tuple[str, ...]
-
-
-def select_user_values(values: Mapping[str, Any]) -> UserValues:
-    """Return the user's values without those that meshkit sets, because the user's values override meshkit's."""
-    left = dict(values)
-    dropped: list[str] = []
-    for path in MANAGED_VALUES:
-        left, found = _remove_path(left, path.split("."))
-        dropped += [path] if found else []
-    volumes = (left.get("server") or {}).get("extraVolumes") or ()
-    if any(_is_federation_secret(volume) for volume in volumes):
-        kept = [volume for volume in volumes if not _is_federation_secret(volume)]
-        left = left | {"server": left["server"] | {"extraVolumes": kept}}
-        dropped.append("server.extraVolumes (the federation Secret)")
-    return UserValues(left, tuple(dropped))
-
-
-def _remove_path(values: Values, path: Sequence[str]) -> tuple[Values, bool]:
-    """Return a copy of the values without a path and its empty parents, and whether the path existed."""
-    first, *rest = path
-    if first not in values:
-        return values, False
-    if not rest:
-        return {key: value for key, value in values.items() if key != first}, True
-    below = values[first]
-    if not isinstance(below, Mapping):
-        return values, False
-    inner, found = _remove_path(dict(below), rest)
-    if not found:
-        return values, False
-    return {key: inner if key == first else value for key, value in values.items() if key != first or inner}, True
-
-
-def _is_federation_secret(volume: Any) -> bool:
-    return FEDERATION_CONFIG in _list_keys(volume)
-
-
-def _list_keys(volume: Any) -> Iterator[str]:
-    for item in (volume.get("items") or ()) if isinstance(volume, Mapping) else ():
-        if isinstance(item, Mapping):
-            yield str(item.get("key", ""))

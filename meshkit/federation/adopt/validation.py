@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from meshkit.consul import official, upgrades
+from meshkit.consul import keys, official, upgrades
 from meshkit.consul.names import CONSUL_RELEASE, DOMAIN, LEGAL_NAME
 from meshkit.consul.values import get_value
 from meshkit.errors import MeshkitError
+from meshkit.federation.adopt import server_settings
 from meshkit.federation.adopt.installation import Installation, create_digest
+from meshkit.federation.adopt.user_values import select_user_values
 from meshkit.kubernetes import kubectl
 from meshkit.pki import inspect
 from meshkit.pki.authority import Authority
@@ -30,6 +34,9 @@ def find_problems(found: Sequence[Installation], primary: str, own_id: str = "")
         yield from _check_release(one, own_id)
         if one.chart:
             yield from _check_values(one)
+            yield from _check_settings(one, primary)
+        if one.chart and official.find_known_version(one.chart.version):
+            yield from _check_kept_values(one, one.chart.version)
     yield from _check_names(found)
     yield from _check_ca(found)
     yield from _check_gossip(found)
@@ -109,16 +116,56 @@ def _check_values(one: Installation) -> Iterator[MeshkitError]:
             "describes, and set global.gossipEncryption.secretName",
             scope=where,
         )
-    domain = get_value(one.values, "global.domain")
-    if domain not in (None, DOMAIN):
+    domain = one.settings.get("domain") or get_value(one.values, "global.domain") or DOMAIN
+    if str(domain).lower().removesuffix(".") != DOMAIN:
         yield MeshkitError(
             f"the DNS domain is {domain}, but meshkit supports only {DOMAIN}",
-            hint=f"set global.domain: {DOMAIN} and upgrade the release",
+            hint=f"set global.domain: {DOMAIN}, remove any other setting of the domain, and upgrade the release",
             scope=where,
         )
     for path, what in _UNSUPPORTED.items():
         if one.is_enabled(path):
             yield MeshkitError(what, hint=f"reinstall Consul with {path}: false", scope=where)
+
+
+def _check_settings(one: Installation, primary: str) -> Iterator[MeshkitError]:
+    """Check that the user's Consul settings don't contradict the federation."""
+    for key in server_settings.WAN_JOIN_KEYS:
+        if one.settings.get(key):
+            yield MeshkitError(
+                f"the servers have the setting {key}, which Consul refuses in a federation through mesh gateways",
+                hint=f"remove {key} from server.extraConfig or server.extraVolumes, and upgrade the release",
+                scope=one.context,
+            )
+    for name, settings in one.volumes.items():
+        if server_settings.get_primary(settings) == one.datacenter != primary and not one.primary_datacenter:
+            yield MeshkitError(
+                f"the servers' volume {name} makes {one.datacenter} a primary, but the primary is {primary}",
+                hint=f"remove primary_datacenter from {name}, or use --primary {one.datacenter}",
+                scope=one.context,
+            )
+
+
+def _check_kept_values(one: Installation, version: str) -> Iterator[MeshkitError]:
+    """Check the values that meshkit keeps. Users must correct them in the release, because no mesh.yaml exists yet."""
+    selected = select_user_values(one.values, version)
+    problems = [f"{'.'.join(where)} is not a mapping" for where in keys.find_flat_values(selected.values, version)]
+    text = get_value(selected.values, "server.extraConfig")
+    if text is not None and server_settings.parse_json(text) is None:
+        problems.append("server.extraConfig is not a JSON object as text")
+    templates = json.dumps(selected.values, default=str)
+    problems += [
+        f"{path} is used in a template, but the chart has no such value"
+        for path in selected.unknown
+        if f".Values.{path}" in templates
+    ]
+    show = shlex.join(("helm", "--kube-context", one.context, "-n", one.namespace, "get", "values", one.release))
+    for problem in problems:
+        yield MeshkitError(
+            f"the release's value {problem}",
+            hint=f"correct the value with helm upgrade. To see the release's values, run: {show}",
+            scope=one.context,
+        )
 
 
 def _check_names(found: Sequence[Installation]) -> Iterator[MeshkitError]:

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.installations import values
 from meshkit.consul.values import consul_values
-from meshkit.federation.adopt import take_over
+from meshkit.federation.adopt.user_values import select_user_values
 from meshkit.model import Datacenter, Federation
 
 FEDERATION_SECRET = {
@@ -22,14 +22,14 @@ OTHER = {"type": "configMap", "name": "theirs", "load": False}
 
 def test_other_values_are_kept() -> None:
     theirs = values("aks", server={"resources": {"limits": {"memory": "1Gi"}}}, ui={"enabled": True})
-    found = take_over.select_user_values(theirs).values
+    found = select_user_values(theirs, "1.9.11").values
     assert found["connectInject"] == {"enabled": True, "default": True}
     assert found["server"] == {"resources": {"limits": {"memory": "1Gi"}}}
     assert found["ui"] == {"enabled": True}
 
 
 def test_managed_values_are_dropped() -> None:
-    found = take_over.select_user_values(values("aks"))
+    found = select_user_values(values("aks"), "1.9.11")
     assert found.values == {
         "global": {"tls": {"enableAutoEncrypt": False}},
         "connectInject": found.values["connectInject"],
@@ -54,7 +54,7 @@ def test_managed_values_are_dropped() -> None:
 )
 def test_federation_secret_is_dropped(volumes: list[dict[str, Any]], left: list[dict[str, Any]]) -> None:
     # The federation Secret contains old gateway addresses, which Consul would continue to use.
-    found = take_over.select_user_values({"server": {"extraVolumes": volumes}})
+    found = select_user_values({"server": {"extraVolumes": volumes}}, "1.9.11")
     assert found.values["server"]["extraVolumes"] == left
     assert bool(found.dropped) == (volumes != left)
 
@@ -71,7 +71,7 @@ def test_user_values_dont_override_trust_and_federation() -> None:
         },
     )
     aks = Datacenter("aks", "aks", primary=True)
-    eks = Datacenter("eks", "eks", api_server="https://eks:6443", values=take_over.select_user_values(theirs).values)
+    eks = Datacenter("eks", "eks", api_server="https://eks:6443", values=select_user_values(theirs, "1.9.11").values)
     federation = Federation("mesh", (aks, eks), "hashicorp", chart_version="1.9.11")
     found = consul_values(federation, eks, {"aks": "203.0.113.1", "eks": "203.0.113.2"})
     assert found["global"]["tls"]["caCert"] == {"secretName": "meshkit-ca", "secretKey": "tls.crt"}
@@ -79,3 +79,27 @@ def test_user_values_dont_override_trust_and_federation() -> None:
     assert "createFederationSecret" not in found["global"]["federation"]
     assert found["meshGateway"]["wanAddress"]["source"] == "Static"
     assert found["connectInject"]["default"] is True
+
+
+def test_values_that_the_chart_ignores_are_removed() -> None:
+    theirs = {
+        "controller": {"enabled": True},
+        "x.anchors": [1],
+        "connectInject": {"centralConfig": {}, "default": True},
+    }
+    found = select_user_values(theirs, "1.9.11")
+    assert found.values == {"connectInject": {"default": True}}
+    assert found.unknown == ("controller", "x.anchors", "connectInject.centralConfig")
+
+
+@pytest.mark.parametrize(
+    ("text", "kept"),
+    [
+        ('{"primary_datacenter": "aks", "primary_gateways": ["old:443"], "log_json": true}', '{"log_json": true}'),
+        ('"{"log_json": true}"', '{"log_json": true}'),
+        ('{\n  "log_json": true\n}\n', '{\n  "log_json": true\n}\n'),
+        ("\n", "{}"),
+    ],
+)
+def test_extra_config_keeps_all_but_federation_settings(text: str, kept: str) -> None:
+    assert select_user_values({"server": {"extraConfig": text}}, "1.9.11").values == {"server": {"extraConfig": kept}}
