@@ -11,7 +11,7 @@ from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.consul.names import DNS_SERVICE
 from meshkit.errors import ConflictError, MeshkitError
 from meshkit.federation.cluster_features import read_features
-from meshkit.federation.dns import zone
+from meshkit.federation.dns import corefile, zone
 from meshkit.federation.install.manifests import MANAGED
 from meshkit.model import Datacenter
 from meshkit.platforms.catalog import DnsSetting, get_catalog
@@ -21,6 +21,10 @@ CONFIG_MAPS = ("coredns", "coredns-custom", "kube-dns")
 PLACEHOLDER = "ADDRESS"
 """A placeholder for the address of meshkit's DNS Service in a dry run, before the Service exists."""
 
+ADDRESS_ANNOTATION = "meshkit.dev/stub-domain"
+"""The annotation with the address in meshkit's stub domain. JSON has no comments that could mark the entry."""
+
+FIELD_MANAGER = "meshkit"
 ATTEMPTS = 5
 """The maximum number of attempts to write a configuration that other clients are changing."""
 
@@ -93,14 +97,19 @@ def read(kube: Kube, dc: Datacenter) -> Configuration:
     found = kube.get(blank.ref)
     section, _, key = setting.field.partition(".")
     current = _get_section(found, section).get(key)
-    corefile = _get_section(configs.get("coredns"), "data").get("Corefile", "")
+    if setting.format == "stub-domains" and _has_users_stub_domain(found, current, address):
+        return Configuration(setting, address, found, current, current, current, str(blank.ref))
+    main = _get_section(configs.get("coredns"), "data").get(corefile.MAIN, "")
     edit = zone.EDITORS[setting.format]
     try:
-        disabled, enabled = edit(current, "", corefile), edit(current, address or PLACEHOLDER, corefile)
+        disabled, enabled = edit(current, "", main), edit(current, address or PLACEHOLDER, main)
     except MeshkitError as error:
         error.scope, error.hint = dc.name, f"repair {blank.name} in namespace {NAMESPACE}"
         raise
-    user_object = str(blank.ref) if zone.has_zone(disabled) else _find_user_zone(configs, key)
+    if setting.format == "corefile":
+        user_object = _find_corefile_zone(configs, {key: disabled or ""})
+    else:
+        user_object = str(blank.ref) if zone.has_zone(disabled) else ""
     if user_object:
         enabled = disabled  # CoreDNS does not start if two server blocks have the same zone
     return replace(blank, found=found, current=current, enabled=enabled, disabled=disabled, user_object=user_object)
@@ -127,20 +136,42 @@ def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False) -> bo
 
 def has_zone(kube: Kube) -> bool:
     """Return whether CoreDNS or kube-dns forwards the zone ``consul``, with meshkit's entry or a user's."""
-    return bool(_find_user_zone(_read_config_maps(kube)))
+    configs = _read_config_maps(kube)
+    if "coredns" not in configs:
+        return zone.has_zone(_get_section(configs.get("kube-dns"), "data").get("stubDomains"))
+    return bool(_find_corefile_zone(configs, {}))
 
 
 def _read_config_maps(kube: Kube) -> dict[str, Manifest]:
     return {name: found for name in CONFIG_MAPS if (found := kube.get(Ref("ConfigMap", name, NAMESPACE)))}
 
 
-def _find_user_zone(configs: Mapping[str, Manifest], ignored_key: str = "") -> str:
-    """Return the first ConfigMap that forwards the zone, or an empty string."""
-    for name, config in configs.items():
-        texts = (text for key, text in _get_section(config, "data").items() if key != ignored_key)
-        if any(map(zone.has_zone, texts)):
-            return f"configmap/{name}"
-    return ""
+def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, str]) -> str:
+    """Return the ConfigMap through which CoreDNS forwards the zone, or an empty string. ``replaced`` overrides files.
+
+    Only the Corefile and its imports count. The ConfigMaps also contain hosts files, zone files and backups.
+    """
+    files, custom = (
+        {key: replaced.get(key, text) for key, text in _get_section(configs.get(name), "data").items()}
+        for name in ("coredns", "coredns-custom")
+    )
+    if corefile.has_zone(corefile.expand_imports(files, {})):
+        return "configmap/coredns"
+    return "configmap/coredns-custom" if corefile.has_zone(corefile.expand_imports(files, custom)) else ""
+
+
+def _has_users_stub_domain(found: Manifest | None, text: str | None, address: str) -> bool:
+    """Return whether users wrote a stub domain for the zone, even one that has the form of meshkit's entry.
+
+    meshkit's entry has the address of its Service or of its annotation. Entries of earlier versions have no annotation,
+    but the API server records whether meshkit wrote them.
+    """
+    metadata, written = _get_section(found, "metadata"), zone.find_stub_address(text)
+    is_ours = written in (address, _get_section(metadata, "annotations").get(ADDRESS_ANNOTATION)) or any(
+        entry.get("manager") == FIELD_MANAGER and "f:stubDomains" in (entry.get("fieldsV1") or {}).get("f:data", ())
+        for entry in metadata.get("managedFields") or ()
+    )
+    return zone.has_zone(text) and not (written and is_ours)
 
 
 def _save(kube: Kube, seen: Configuration, value: Any) -> None:
@@ -154,7 +185,10 @@ def _save(kube: Kube, seen: Configuration, value: Any) -> None:
     if value is None and seen.found[section].keys() == {key} and MANAGED.items() <= labels.items():
         kube.delete(seen.ref, version=version)
     else:
-        kube.patch(seen.ref, {"metadata": {"resourceVersion": version}, section: {key: value}})
+        changed: Manifest = {"resourceVersion": version}
+        if seen.setting.format == "stub-domains":
+            changed = {**changed, "annotations": {ADDRESS_ANNOTATION: zone.find_stub_address(value) or None}}
+        kube.patch(seen.ref, {"metadata": changed, section: {key: value}})
 
 
 def _fits(setting: DnsSetting, configs: Mapping[str, Manifest], features: Collection[str]) -> bool:
@@ -164,7 +198,7 @@ def _fits(setting: DnsSetting, configs: Mapping[str, Manifest], features: Collec
     if not setting.config:
         return True
     config = configs.get(setting.config)
-    if config is None or not re.search(setting.contains, "\n".join(_get_section(config, "data").values())):
+    if config is None or not re.search(setting.contains, _get_section(config, "data").get(corefile.MAIN, "")):
         return False
     applied = [entry for entry in config["metadata"].get("managedFields") or () if entry["operation"] == "Apply"]
     return not setting.manager or setting.manager in [entry["manager"] for entry in applied]

@@ -13,6 +13,8 @@ from typing import Any
 
 from meshkit.consul.names import DOMAIN
 from meshkit.errors import MeshkitError
+from meshkit.federation.dns.corefile import find_root_port, normalize_zone
+from meshkit.federation.dns.corefile import has_zone as has_corefile_zone
 
 BEGIN, END = "# BEGIN meshkit", "# END meshkit"
 SERVER = "meshkit"
@@ -25,21 +27,17 @@ _OVER_TCP = " {\n        force_tcp\n    }"
 """The options of the plugin forward. Firewalls between nodes, as in terraform-aws-eks, allow UDP only on port 53."""
 
 _BLOCK = re.compile(rf"{BEGIN}\b.*?{END}\b[^\n]*\n?", re.DOTALL)
-_STUB_DOMAIN = re.compile(rf'^{{"{DOMAIN}" : \[[^]]*\]}}$|"{DOMAIN}" : \[[^]]*\],? ')
-"""Matches meshkit's entry in JSON. JSON has no comments, so a space before the colon marks the entry."""
-
-_WORD = re.compile(r'#[^\n]*|"(?:[^"\\]|\\.)*"|[^\s#]+', re.DOTALL)
-_ZONE = re.compile(rf'"?(?:\w+://)?{DOMAIN}\.?(?::\d+)?"?,?', re.IGNORECASE)
-_STUB_ZONE = re.compile(rf'"{DOMAIN}\.?"\s*:', re.IGNORECASE)
-_ROOT_PORT = re.compile(r"(?<![^\s,\ufeff])(?:dns://)?\.(:\d+)")
+_STUB_ENTRY = rf'"{DOMAIN}" : \["([^"]+)"\]'
+_STUB_DOMAIN = re.compile(rf"\A{{{_STUB_ENTRY}}}\Z|{_STUB_ENTRY},? ")
+"""Matches the form of meshkit's entry in JSON. A user's entry can have the same form."""
 
 
 def create_block(address: str, corefile: str = "") -> str:
     """Return a server block that forwards the zone. It uses the port of the Corefile's root zone."""
-    port = _ROOT_PORT.search(corefile)
+    port = find_root_port(corefile)
     return (
         f"{BEGIN}: meshkit dns disable removes this block\n"
-        f"{DOMAIN}{port[1] if port else ''} {{\n    errors\n    cache 5\n    forward . {address}{_OVER_TCP}\n}}\n"
+        f"{DOMAIN}{':' if port else ''}{port} {{\n    errors\n    cache 5\n    forward . {address}{_OVER_TCP}\n}}\n"
         f"{END}\n"
     )
 
@@ -65,10 +63,7 @@ def edit_stub_domains(text: str | None, address: str, _: str) -> str | None:
     if not address:
         return rest or None
     entry = f'"{DOMAIN}" : ["{address}"]'
-    try:
-        comma = "," if json.loads(rest or "{}") else ""
-    except ValueError as error:
-        raise MeshkitError(f"stubDomains is not valid JSON: {error}") from error
+    comma = "," if _parse_stub_domains(rest) else ""
     return rest.replace("{", f"{{{entry}{comma} ", 1) if rest else f"{{{entry}}}"
 
 
@@ -96,11 +91,24 @@ EDITORS: Mapping[str, Callable[[Any, str, str], Any]] = {
 def has_zone(setting: Any) -> bool:
     """Return whether a Corefile, stub domains or a list of servers forward the zone."""
     if isinstance(setting, list):
-        return any(DOMAIN in server["zones"] for server in setting)
-    depth, previous = 0, ""
-    for word in _WORD.findall(setting or ""):
-        if _ZONE.fullmatch(word) and (not depth or previous == "forward"):
-            return True
-        depth += (word == "{") - (word == "}")
-        previous = word
-    return bool(_STUB_ZONE.search(setting or ""))
+        return any(DOMAIN in map(normalize_zone, server.get("zones") or ()) for server in setting)
+    try:
+        return DOMAIN in map(normalize_zone, _parse_stub_domains(setting))
+    except MeshkitError:
+        return has_corefile_zone(setting)
+
+
+def find_stub_address(text: str | None) -> str:
+    """Return the address in a stub domain that has the form of meshkit's entry, or an empty string."""
+    found = _STUB_DOMAIN.search(text or "")
+    return found[1] or found[2] if found else ""
+
+
+def _parse_stub_domains(text: str | None) -> dict[str, Any]:
+    try:
+        found = json.loads(text or "{}")
+    except (ValueError, RecursionError) as error:
+        raise MeshkitError("stubDomains is not valid JSON") from error
+    if not isinstance(found, dict):
+        raise MeshkitError("stubDomains is not a JSON object")
+    return found

@@ -123,7 +123,74 @@ def test_zone_of_users_stays_alone(cluster: FakeCluster, place: str) -> None:
     texts = {"coredns": f"{ROOT}import custom/*.server\n", "coredns-custom": ""}
     texts[place] += "consul:53 {\n    forward . 10.43.0.53\n}\n"
     for name, text in texts.items():
-        cluster.put(config_map(name, Corefile=text))
+        cluster.put(config_map(name, **{"Corefile" if name == "coredns" else "corp.server": text}))
 
     assert configuration.read(cluster, DC).user_object == f"configmap/{place}"
     assert not configuration.write(cluster, DC, enabled=True)
+
+
+IMPORTS = ".:53 {\n    import custom/*.override\n}\nimport custom/*.server\nimport /etc/coredns/*.conf\n"
+CONSUL = "consul:53 {\n    forward . 10.43.0.53\n}\n"
+
+
+@pytest.mark.parametrize(
+    ("place", "key", "text", "state"),
+    [
+        ("coredns", "NodeHosts", "10.0.0.2 consul\n", "disabled"),
+        ("coredns", "Corefile-backup", CONSUL, "disabled"),
+        ("coredns", "consul.conf", CONSUL, "user-defined"),
+        ("coredns", "loop.conf", "import *.conf\n", "disabled"),
+        ("coredns-custom", "corp.db", "consul IN A 10.0.0.2\n", "disabled"),
+        ("coredns-custom", "consul.server.off", CONSUL, "disabled"),
+        ("coredns-custom", "a.server", CONSUL.replace(":53", ":5353"), "disabled"),
+        ("coredns-custom", "a.server", CONSUL.replace("consul:53", "tls://consul"), "disabled"),
+        ("coredns-custom", "a.override", "rewrite name consul consul.consul.svc.cluster.local\n", "disabled"),
+        ("coredns-custom", "a.override", "forward Consul. 10.43.0.53\n", "user-defined"),
+        ("kube-dns", "stubDomains", '{"consul": ["10.43.0.53"]}', "disabled"),
+    ],
+)
+def test_only_files_that_coredns_loads_count(cluster: FakeCluster, place: str, key: str, text: str, state: str) -> None:
+    cluster.put(config_map("coredns", Corefile=IMPORTS, **({key: text} if place == "coredns" else {})))
+    if place != "coredns":
+        cluster.put(config_map(place, **{key: text}))
+
+    assert configuration.read(cluster, DC).state == state
+    assert configuration.has_zone(cluster) == (state == "user-defined")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '{"consul" : ["10.0.0.2"]}',
+        '{"consul" : ["10.0.0.2"], "corp" : ["10.0.0.3"]}\n',
+        '{ "corp" : ["10.0.0.3"], "consul" : ["10.0.0.2"] }',
+        '{"Consul.": ["10.0.0.2", "10.0.0.3"]}',
+    ],
+)
+def test_stub_domain_of_users_stays(cluster: FakeCluster, text: str) -> None:
+    cluster.put(config_map("kube-dns", stubDomains=text))
+
+    assert configuration.read(cluster, DC).state == "user-defined"
+    assert not configuration.write(cluster, DC, enabled=True)
+    assert not configuration.write(cluster, DC, enabled=False)
+
+
+def test_own_stub_domain_is_removed_without_the_service(cluster: FakeCluster) -> None:
+    cluster.put(config_map("kube-dns", stubDomains='{"corp" : ["10.0.0.3"]}'))
+    configuration.write(cluster, DC, enabled=True)
+    cluster.delete(Ref("Service", "meshkit-dns", DC.namespace))
+
+    assert configuration.read(cluster, DC).state == "outdated"
+    assert configuration.write(cluster, DC, enabled=False)
+    found = configuration.read(cluster, DC)
+    assert found.current == '{"corp" : ["10.0.0.3"]}'
+    assert configuration.ADDRESS_ANNOTATION not in str(found.found)
+
+
+def test_stub_domain_of_an_earlier_version_is_recognized(cluster: FakeCluster) -> None:
+    found = config_map("kube-dns", stubDomains='{"consul" : ["10.0.0.2"]}')
+    fields = {"f:data": {"f:stubDomains": {}}}
+    found["metadata"]["managedFields"] = [{"manager": "meshkit", "operation": "Update", "fieldsV1": fields}]
+    cluster.put(found)
+
+    assert configuration.read(cluster, DC).state == "outdated"

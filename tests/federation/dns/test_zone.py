@@ -76,6 +76,7 @@ def test_byte_order_mark_stays_first() -> None:
         (KUBEADM, "consul:53 {"),
         (KUBEADM.replace(".:53", ". {"), "consul {"),
         (KUBEADM.replace(".:53", "cluster.local:8053, .:8053"), "consul:8053 {"),
+        ("# was .:5353\n.:{$PORT} {\n}\n", "consul:{$PORT} {"),
         ("\ufeff.:1053 {\n}\n", "consul:1053 {"),
     ],
 )
@@ -147,6 +148,7 @@ def test_zone_of_users_is_found(text: str) -> None:
         "dc1.consul:53 {\n}\n",
         ".:53 {\n    hosts {\n        10.0.0.2 consul\n    }\n}\n",
         ".:53 { # consul {\n}\n",
+        ".:53\nrewrite name consul consul.example\n",
         '{"consul.example": ["10.43.0.53"]}',
     ],
 )
