@@ -28,7 +28,7 @@ class Release:
     ) -> str:
         """Run a program that imports this release as ``meshkit``, and return its output."""
         done = subprocess.run(
-            [sys.executable, "-c", program, *arguments],
+            [sys.executable, "-B", "-c", program, *arguments],
             cwd=self.folder,  # with -c, Python imports from this directory first
             env=environment,
             stdin=subprocess.DEVNULL,

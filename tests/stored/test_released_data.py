@@ -1,0 +1,167 @@
+"""Test the current code with data that the code of each released commit writes during the test."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from fakes.federation import FakeFederation
+from meshkit.backends.base import Ref
+from meshkit.config import probes
+from meshkit.federation import runner
+from meshkit.federation.install import probe_agent
+from meshkit.federation.preflight import cluster_facts
+from meshkit.federation.probing import results, schedules
+from meshkit.federation.state import shared_state
+from meshkit.federation.state.state_directory import State, root
+from meshkit.lab import cluster_registry
+from meshkit.probes.agent import config, schedule
+from meshkit.probes.agent.chunks import read_results
+from meshkit.probes.agent.history import History
+from meshkit.probes.probe import Series
+from meshkit.probes.summary import Summary
+from released import COMMITS, Release, extract
+
+HERE = Path(__file__).parent
+MINUTES = 120
+JOB = "mesh-probe-results-job-nightly"
+READ_CURRENT_DATA = """
+import json, sys
+from meshkit.probes.agent import run
+try:
+    from meshkit.federation.state.state_directory import State
+except ImportError:  # the first release can't read the shared state's generation
+    pass
+else:
+    assert State("mesh").identity() and State("mesh").secrets()
+print(len(run.parse(sys.argv[1].encode()).probes))
+"""
+
+
+@dataclass(frozen=True)
+class Written:
+    """A release's files in ``folder``, its Kubernetes objects by cluster, and its ConfigMaps with results."""
+
+    release: Release
+    folder: Path
+    objects: dict[str, list[dict[str, Any]]]
+    results: dict[str, dict[str, Any]]
+
+
+class Api:
+    """Stores copies of ConfigMaps for an agent."""
+
+    def __init__(self, items: dict[str, dict[str, Any]]) -> None:
+        self.items = dict(items)
+
+    def all(self, selector: str) -> list[dict[str, Any]]:
+        wanted = dict(pair.split("=") for pair in selector.split(","))
+        return [item for item in self.items.values() if wanted.items() <= item["metadata"]["labels"].items()]
+
+    def put(self, item: dict[str, Any]) -> dict[str, Any]:
+        item["metadata"]["resourceVersion"] = "2"
+        self.items[item["metadata"]["name"]] = item
+        return item
+
+
+@pytest.fixture(scope="module", params=COMMITS, ids=lambda commit: commit[:8])
+def written(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Written:
+    release, folder = extract(request.param, tmp_path_factory.mktemp("release")), tmp_path_factory.mktemp("data")
+    environment = os.environ | {"MESHKIT_STATE_DIR": str(folder / "state"), "MESHKIT_LAB_DIR": str(folder / "lab")}
+    arguments = str(folder), str(HERE / "probes.yaml"), str(MINUTES)
+    printed = release.python((HERE / "write_data.py.txt").read_text(), *arguments, environment=environment)
+    return Written(release, folder, **json.loads(printed))
+
+
+@pytest.fixture
+def mesh(written: Written) -> FakeFederation:
+    """Return clusters with the release's Secrets and ConfigMaps, on the machine with its state directory."""
+    shutil.copytree(written.folder / "state", root(), dirs_exist_ok=True)
+    made = FakeFederation()
+    for name, objects in written.objects.items():
+        for manifest in objects:
+            if manifest["kind"] in ("Namespace", "Secret", "ConfigMap"):
+                made.clusters[name].put(manifest)
+    made.clusters["aks"].put(written.results[JOB])
+    return made
+
+
+def test_federation_keeps_its_identity_and_secrets(mesh: FakeFederation, written: Written) -> None:
+    old = written.folder / "state" / "mesh"
+    runner.run(mesh.next_run())
+
+    for name in ("authority.pem", "secrets.json", "server-aks.pem", "server-eks.pem"):
+        assert (mesh.state.path / name).read_bytes() == (old / name).read_bytes()
+    marker, copy = (read(mesh.clusters["eks"], "consul") for read in (cluster_facts.read_marker, shared_state.read))
+    assert isinstance(marker, cluster_facts.Marker)
+    assert isinstance(copy, shared_state.Copy)
+    assert marker.federation_id == copy.identity.id == json.loads((old / "federation.json").read_text())["id"]
+    assert State("mesh").authority()
+
+
+def test_schedule_is_read_whole(mesh: FakeFederation) -> None:
+    found = schedules.read_schedules(mesh.context())["aks"]
+    assert [(e.name, e.kind, e.layers, e.every_s, e.expect) for e in found.wanted] == [
+        (e.name, e.kind, e.layers, e.every_s, e.expect) for e in probes.load(HERE / "probes.yaml", ["aks", "eks"])
+    ]
+    item = mesh.clusters["aks"].get(Ref("ConfigMap", "mesh-probe-schedule", "consul"))
+    assert item
+    parsed = schedule.parse(item["data"]["probes.json"])
+    assert parsed.rejected == {}
+    assert {series.probe for series in parsed.series} == {"network", "gateway", "rpc", "mesh", "page"}
+
+
+def test_new_cron_jobs_find_their_program_before_the_agent_is_upgraded(mesh: FakeFederation) -> None:
+    runner.run(mesh.next_run())
+    archive = Ref("ConfigMap", probe_agent.get_archive_name(), "consul")
+    mesh.clusters["aks"].remove(archive)
+    schedules.deploy_schedule(mesh.context(), probes.load(HERE / "probes.yaml", ["aks", "eks"]))
+    assert mesh.clusters["aks"].get(archive)
+
+
+def test_agent_keeps_all_results_and_adds_new_ones(written: Written) -> None:
+    api: Any = Api(written.results)
+    assert sum(name.removeprefix("mesh-probe-results-").isdecimal() for name in api.items) > 1
+    settings = config.ConfigMapSource("consul", segment_bytes=8192)
+    for restart in range(3):
+        history = History(settings, api)
+        history.flush()
+        windows = list(history.since(0, now=0))
+        assert history.unreadable == {}
+        end = max(window["begin"] + window["width_s"] for window in windows)
+        history.add([Summary(Series("aks", "eks", "consul", "network"), end, 60.0, {"ok": 5})])
+        history.flush()
+        assert sum(window["reasons"]["ok"] for window in windows) == 5 * (MINUTES + restart)
+    assert api.items[JOB] == written.results[JOB]
+
+
+def test_command_line_reads_results_of_agents_and_jobs(mesh: FakeFederation, written: Written) -> None:
+    runner.run(mesh.next_run())
+    ring = [item for name, item in written.results.items() if name.removeprefix("mesh-probe-results-").isdecimal()]
+    body = json.dumps({"windows": [window for item in ring for window in read_results(item).summaries]})
+    mesh.clusters["aks"].answer = lambda *_: (200, body)
+    report = results.collect_results(mesh.context(), 86400.0)
+    assert {series.probe: one.sent for series, one in report.summaries.items()} == {
+        "network": 5 * MINUTES,
+        "nightly": 5,
+    }
+
+
+def test_release_accepts_current_state_and_requests(written: Written) -> None:
+    """Colleagues and agents are not upgraded at the same moment."""
+    mesh = FakeFederation()
+    runner.run(mesh.context())
+    schedules.deploy_schedule(mesh.context(), probes.load(HERE / "probes.yaml", ["aks", "eks"]))
+    sent = [probe.as_json() for probe in schedules.read_schedules(mesh.context())["aks"].probes]
+    assert int(written.release.python(READ_CURRENT_DATA, json.dumps({"probes": sent}))) == len(sent)
+
+
+def test_lab_finds_its_clusters(written: Written, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MESHKIT_LAB_DIR", str(written.folder / "lab"))
+    assert [(node.name, node.index) for node in cluster_registry.list_clusters()] == [("aks", 1), ("eks", 2)]
