@@ -182,6 +182,7 @@ class Summary:
     def from_json(cls, data: Mapping[str, Any]) -> Summary:
         """Create a summary from a JSON object. Raise KeyError, TypeError or ValueError if it is invalid."""
         values = dict(data)
+        values.pop("suspect", None)  # only in results format 0
         values["series"] = Series(**{key: _text(value) for key, value in data["series"].items()})
         for name in ("begin", "width_s", "latest_s", "rtt_error_s"):
             values[name] = check_seconds(data.get(name, 0.0))

@@ -141,7 +141,9 @@ def test_newer_state_directory_is_refused(mesh: FakeFederation, use: Callable[[S
     file = mesh.state.path / "format"
     assert file.read_text() == "1\n"
     file.write_text("2\n")
-    with pytest.raises(formats.NewerVersionError, match="it has state format 2, and this version reads formats up to 1"):
+    with pytest.raises(
+        formats.NewerVersionError, match="it has state format 2, and this version reads formats up to 1"
+    ):
         use(mesh.state)
     assert (mesh.state.path / "secrets.json").exists()
 
@@ -166,7 +168,9 @@ def test_search_names_newer_federation(mesh: FakeFederation) -> None:
         discover.search(mesh.clusters.__getitem__, ["aks"], "consul", "")
 
 
-@pytest.mark.parametrize(("change", "problem"), [(NEWER, "state format 2"), ({"data": {"authority.pem": "a"}}, "damaged")])
+@pytest.mark.parametrize(
+    ("change", "problem"), [(NEWER, "state format 2"), ({"data": {"authority.pem": "a"}}, "damaged")]
+)
 def test_unreadable_ca_key_is_not_overwritten(mesh: FakeFederation, change: dict[str, Any], problem: str) -> None:
     shared_state.share_ca_key(mesh.context(), b"")
     mesh.clusters["aks"].patch(Ref("Secret", "meshkit-ca-key", "consul"), change)
