@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,8 +22,8 @@ FIRST_RELEASE = COMMITS[0]
 
 PROBES = """
 probes:
-  - {{name: links, {layers}: all, every: 1s, timeout: 900ms}}
-  - {{name: page, http: {{url: "http://127.0.0.1:9100/health"}}, every: 1s}}
+  - {{name: links, {layers}: all, every: 2s, timeout: 1900ms}}
+  - {{name: page, http: {{url: "http://127.0.0.1:9100/health"}}, every: 2s, timeout: 1900ms}}
   - {{name: daily, tcp: {{host: consul-server-api, port: 8501}}, from: [{source}], every: 24h}}
 """
 ALLOWED = (f"mesh-probe-{FIRST}", "database")
@@ -52,31 +53,32 @@ class Earlier:
 def earlier(
     request: pytest.FixtureRequest, unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Earlier]:
-    """Let a released commit federate, run scheduled probes and a CronJob, and make a backup."""
-    mesh, folder = unfederated, tmp_path_factory.mktemp("earlier")
+    mesh = unfederated
     release = extract(request.param, tmp_path_factory.mktemp("release"))
-    found = Earlier(mesh, release, {}, folder / "mesh.backup")
-
-    def run(*arguments: str) -> str:
-        return release.meshkit(*arguments, environment=mesh.lab.environment)
-
     try:
-        run("federate", *mesh.names)
-        run("allow", *ALLOWED)
-        key = "ladder" if release.commit == FIRST_RELEASE else "layers"
-        (folder / "probes.yaml").write_text(PROBES.format(layers=key, source=FIRST))
-        run("probe", "schedule", "-f", str(folder / "probes.yaml"), "--yes")
-        run_job(mesh, "before")
-        if release.commit != FIRST_RELEASE:
-            (folder / "passphrase").write_text("correct horse battery staple")
-            run("backup", str(found.backup), *found.passphrase)
-        report = release.meshkit(
-            "probe", "results", "--since", "2h", "--output", "json", environment=mesh.lab.environment, check=False
-        )
-        found.sent.update({(s["from"], s["to"], s["probe"]): s["sent"] for s in json.loads(report)["series"]})
+        with mesh.lab.switched("--no-firewall"):  # released commits need the API server's pod proxy
+            found = use_release(mesh, release, tmp_path_factory.mktemp("earlier"))
         yield found
     finally:
         mesh.destroy()
+
+
+def use_release(mesh: Mesh, release: Release, folder: Path) -> Earlier:
+    """Let a released commit federate, run scheduled probes and a CronJob, and make a backup."""
+    found = Earlier(mesh, release, {}, folder / "mesh.backup")
+    run = partial(release.meshkit, environment=mesh.lab.environment)
+    run("federate", *mesh.names)
+    run("allow", *ALLOWED)
+    key = "ladder" if release.commit == FIRST_RELEASE else "layers"
+    (folder / "probes.yaml").write_text(PROBES.format(layers=key, source=FIRST))
+    run("probe", "schedule", "-f", str(folder / "probes.yaml"), "--yes")
+    run_job(mesh, "before")
+    if release.commit != FIRST_RELEASE:
+        (folder / "passphrase").write_text("correct horse battery staple")
+        run("backup", str(found.backup), *found.passphrase)
+    report = run("probe", "results", "--since", "2h", "--output", "json", check=False)  # single probes may fail
+    found.sent.update({(s["from"], s["to"], s["probe"]): s["sent"] for s in json.loads(report)["series"]})
+    return found
 
 
 def test_current_code_continues_federation(earlier: Earlier) -> None:
