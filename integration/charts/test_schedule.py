@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from charts.rendering import find, get_error, meshkit_values, render, schedule_values, with_value
+from meshkit import formats
 from meshkit.probes import probe
 from meshkit.probes.agent import config
 
@@ -24,6 +25,15 @@ def test_config_map_contains_schedule() -> None:
     assert held["window_s"] == 60
     assert [probe.parse_probe(entry) for entry in held["probes"]] == [probe.parse_probe(e) for e in values["probes"]]
     assert data["wanted.json"] == values["wanted"]
+
+
+def test_charts_write_current_format_versions() -> None:
+    manifests = render(CHART, schedule_values("aks") | {"federation": "mesh"})  # a value of schedule format 0
+    job = find(manifests, "ConfigMap", "mesh-probe-schedule-jobs")["data"]["nightly.json"]
+    agent = find(render("mesh-probe", meshkit_values("mesh-probe")), "ConfigMap", "mesh-probe")["data"]["agent.json"]
+
+    assert find(manifests, "ConfigMap", CHART)["metadata"]["annotations"] == formats.SCHEDULE.annotations
+    assert json.loads(job)["format"] == json.loads(agent)["format"] == formats.AGENT_CONFIG.version
 
 
 def test_empty_schedule_is_valid() -> None:

@@ -130,6 +130,15 @@ def test_agent_reports_that_no_config_map_is_writable() -> None:
     assert minutes(store) == [1]
 
 
+def test_agent_notices_emptied_config_map(monkeypatch: pytest.MonkeyPatch) -> None:
+    api = Api(segment(0, 0, b"text"))
+    store = start(api)
+    del api.items["mesh-probe-results-0"]["binaryData"]
+    monkeypatch.setattr("meshkit.probes.agent.store.RELOAD_S", 0.0)
+    store.flush()
+    assert store.unreadable == {}
+
+
 def test_segment_in_two_config_maps_counts_once() -> None:
     assert minutes(start(Api(segment(0, 7, pack(1)), segment(1, 7, pack(1, 2)), segment(2, 7, pack(3))))) == [1, 2, 3]
 

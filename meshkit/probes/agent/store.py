@@ -10,7 +10,7 @@ import re
 import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from time import time
+from time import monotonic, time
 
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError
 from meshkit.probes.agent import config
@@ -22,6 +22,9 @@ SEGMENT = "meshkit.dev/segment"
 """Annotation with the number of the segment in a ConfigMap."""
 
 TRIES = 3
+RELOAD_S = 300.0
+"""Seconds after which a store checks whether someone has repaired its unreadable ConfigMaps."""
+
 MAX_SUMMARIES = 200
 """Maximum number of summaries to compress together. Larger chunks would leave more unused space in segments."""
 
@@ -50,6 +53,7 @@ class Store:
         self._segments: list[Segment] = []
         self.unreadable: dict[str, str] = {}
         self._versions: dict[str, str] | None = None
+        self._loaded_at = 0.0
         self._lock = threading.Lock()
         self._flushing = threading.Lock()
         self.dropped = 0
@@ -126,8 +130,8 @@ class Store:
                     return
 
     def _flush(self) -> None:
-        if self._versions is None:
-            self._versions = self._load()
+        if self._versions is None or (self.unreadable and monotonic() - self._loaded_at >= RELOAD_S):
+            self._versions, self._loaded_at = self._load(), monotonic()
         with self._lock:
             segments = [(segment, [*segment.chunks]) for segment in self._segments]
         for segment, chunks in segments:
