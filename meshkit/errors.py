@@ -5,6 +5,8 @@ A subclass exists only where a caller handles it differently. Messages start in 
 
 from __future__ import annotations
 
+from meshkit.redaction.messages import redact
+
 PULL_CHART = "helm pull consul --repo https://helm.releases.hashicorp.com --version VERSION"
 """A command that downloads the official chart."""
 
@@ -62,6 +64,19 @@ PAGES = {
 """The meaning and the fix of each error code."""
 
 
+class _Redacted:
+    """A text attribute that is redacted when it is read, because errors also end up in reports and in the UI."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = f"_{name}"
+
+    def __set__(self, error: object, text: str) -> None:
+        setattr(error, self._name, text)
+
+    def __get__(self, error: object, owner: type | None = None) -> str:
+        return redact(getattr(error, self._name))
+
+
 class MeshkitError(Exception):
     """An error with a hint. ``scope`` is the datacenter or kubeconfig context in which the error occurred.
 
@@ -71,6 +86,9 @@ class MeshkitError(Exception):
 
     exit_code = 1
     code = ""
+    text = _Redacted()
+    hint = _Redacted()
+    detail = _Redacted()
 
     def __init__(self, text: str, hint: str = "", detail: str = "", *, scope: str = "", code: str = "") -> None:
         super().__init__(text)
@@ -87,6 +105,9 @@ class MeshkitError(Exception):
 
     def __str__(self) -> str:
         return self.message
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.text!r})"
 
 
 class UsageError(MeshkitError):

@@ -116,12 +116,12 @@ def print_error(error: MeshkitError) -> None:
     """Print an error with its detail, its parts, its hint and the command that explains it."""
     _line("error", error.message, typer.colors.RED)
     if error.detail:
-        typer.echo(textwrap.indent(error.detail.rstrip(), "  "), err=True)
+        typer.echo(textwrap.indent(streams.clean(error.detail).rstrip(), "  "), err=True)
     parts = error.errors if isinstance(error, CombinedError) else ()
     for part in parts:
         typer.echo(f"  - {part.message}", err=True)
         if part.detail:
-            typer.echo(textwrap.indent(part.detail.rstrip(), "      "), err=True)
+            typer.echo(textwrap.indent(streams.clean(part.detail).rstrip(), "      "), err=True)
         if part.hint:
             typer.echo(f"    hint: {hints.complete(part.hint)}", err=True)
     if error.hint:
