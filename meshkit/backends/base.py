@@ -12,7 +12,10 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
+
+if TYPE_CHECKING:
+    from meshkit.spool import Content
 
 Manifest = dict[str, Any]
 """A Kubernetes object as JSON."""
@@ -390,10 +393,10 @@ class Consul(Protocol):
     def reload(self) -> None:
         """Make this server read its configuration, certificate, key and CA file again."""
 
-    def snapshot(self) -> bytes:
+    def snapshot(self) -> Content:
         """Return a snapshot of all data on this datacenter's servers. It contains secrets."""
 
-    def restore_snapshot(self, content: bytes) -> None:
+    def restore_snapshot(self, content: Content) -> None:
         """Replace all data on this datacenter's servers with that of a snapshot."""
 
     def register(self, entry: Manifest) -> None:

@@ -22,6 +22,7 @@ import consul as consul_library
 import urllib3
 from consul import base as consul_base
 
+from meshkit import spool
 from meshkit.backends.base import Keyring, Manifest, Member
 from meshkit.backends.tls import verify_like_go
 from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, RejectedError, UnreachableError
@@ -231,10 +232,10 @@ class ConsulClient:
     def gateways(self) -> Mapping[str, Sequence[Manifest]]:
         return self._get("/v1/internal/federation-states/mesh-gateways")
 
-    def snapshot(self) -> bytes:
+    def snapshot(self) -> spool.Content:
         return self._transfer("GET")
 
-    def restore_snapshot(self, content: bytes) -> None:
+    def restore_snapshot(self, content: spool.Content) -> None:
         self._transfer("PUT", content)
 
     def register(self, entry: Manifest) -> None:
@@ -244,15 +245,15 @@ class ConsulClient:
         body = {"Datacenter": self._datacenter, "Node": node, "ServiceID": service_id}
         self._request("put", "/v1/catalog/deregister", body=body)
 
-    def _transfer(self, method: str, content: bytes = b"") -> bytes:
-        """Send or receive a snapshot as bytes, because the library's own methods would decode the snapshot as text."""
-        headers = {"X-Consul-Token": self._client.token}
+    def _transfer(self, method: str, content: spool.Content = b"") -> spool.Content:
+        """Send or receive a snapshot in chunks, because the library's own methods would decode the snapshot as text."""
+        headers = {"X-Consul-Token": self._client.token, "Content-Length": str(len(content))}
 
-        def send() -> bytes:
-            response = self._client.http.send(method, "/v1/snapshot", content, headers, SNAPSHOT_TIMEOUT_S)
-            if response.status != HTTPStatus.OK:
-                _check_status(_convert(response))
-            return bytes(response.data)
+        def send() -> spool.Content:
+            with self._client.http.stream(method, "/v1/snapshot", spool.split(content), headers) as response:
+                if response.status != HTTPStatus.OK:
+                    _check_status(_convert(response))
+                return spool.collect(response.stream(spool.CHUNK_BYTES))
 
         return self._call(send)
 
@@ -317,9 +318,7 @@ class _HttpClient(consul_base.HTTPClient):  # type: ignore[misc]
         """Close idle connections."""
         self._pool.close()
 
-    def send(
-        self, method: str, url: str, body: bytes, headers: Mapping[str, str] | None, timeout_s: tuple[float, float]
-    ) -> urllib3.BaseHTTPResponse:
+    def send(self, method: str, url: str, body: bytes, headers: Mapping[str, str] | None) -> urllib3.BaseHTTPResponse:
         """Send a request and return any response."""
         return self._pool.urlopen(
             method,
@@ -327,8 +326,15 @@ class _HttpClient(consul_base.HTTPClient):  # type: ignore[misc]
             body or None,
             {"Accept-Encoding": "gzip", **(headers or {})},
             retries=False,
-            timeout=urllib3.Timeout(connect=timeout_s[0], read=timeout_s[1]),
+            timeout=urllib3.Timeout(connect=TIMEOUT_S[0], read=TIMEOUT_S[1]),
         )
+
+    def stream(
+        self, method: str, url: str, body: Iterator[bytes], headers: Mapping[str, str]
+    ) -> urllib3.BaseHTTPResponse:
+        """Send a request for a snapshot, and return any response before its body arrives."""
+        timeout = urllib3.Timeout(connect=SNAPSHOT_TIMEOUT_S[0], read=SNAPSHOT_TIMEOUT_S[1])
+        return self._pool.urlopen(method, url, body, headers, retries=False, timeout=timeout, preload_content=False)
 
     def _call(  # noqa: PLR0913 - the library's arguments
         self,
@@ -340,7 +346,7 @@ class _HttpClient(consul_base.HTTPClient):  # type: ignore[misc]
         data: str = "",
         headers: Mapping[str, str] | None = None,
     ) -> T:
-        return callback(_convert(self.send(method, self.uri(path, params), data.encode(), headers, TIMEOUT_S)))
+        return callback(_convert(self.send(method, self.uri(path, params), data.encode(), headers)))
 
     get = partialmethod(_call, "GET")
     put = partialmethod(_call, "PUT")

@@ -45,11 +45,12 @@ def create(
 ) -> None:
     """Save a backup. The exit code is 3 if a datacenter can't be read and is missing from the file."""
     from meshkit.federation.backup.create import create_backup
+    from meshkit.spool import split
 
     passphrase = ask_passphrase(ca_passphrase_file, new=True, what="the backup")
     with federation.open() as context:
         found, errors = create_backup(context)
-    create_file(file, found.dump(passphrase))
+    create_file(file, split(found.dump(passphrase)))
     typer.echo(f"saved {', '.join(found.snapshots)} of federation {found.identity.federation.name} in {file}")
     for error in errors.values():
         console.print_error(error)

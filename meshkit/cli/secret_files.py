@@ -3,44 +3,62 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from meshkit.cli.passphrase import ask_passphrase, read_passphrase
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.errors import UsageError
+from meshkit.input_files import MIB, read_limited
 
 if TYPE_CHECKING:
     from meshkit.federation.backup.archive import Backup
 
+MAX_BYTES = MIB
 
-def create_file(path: Path, content: bytes) -> None:
+
+def create_file(path: Path, content: bytes | Iterable[bytes]) -> None:
     """Create a file that only its owner can read. Raise UsageError if it exists."""
     try:
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as created:
-            created.write(content)
+            created.writelines([content] if isinstance(content, bytes) else content)
     except OSError as error:
         raise UsageError(f"can't create {path}: {error.strerror}", hint="choose another file") from error
 
 
 def read_file(path: Path, command: str) -> bytes:
-    """Read a file. If that fails, raise UsageError with the command that creates such files."""
-    try:
-        return path.read_bytes()
-    except OSError as error:
-        hint = f"check the path and the file's permissions, or create the file: {command}"
-        raise UsageError(f"can't read {path}: {error.strerror}", hint=hint) from error
+    """Read a file with keys. If that fails, raise UsageError with the command that creates such files."""
+    with _convert_errors(path, command):
+        return read_limited(path, MAX_BYTES)
 
 
 def read_backup(path: Path, passphrase_file: Path | None) -> Backup:
-    """Read and decrypt a backup. For automatic backups, read the passphrase from a file in the same directory."""
+    """Read and decrypt a backup, which may come from a pipe."""
     from meshkit.federation.backup.archive import Backup
+    from meshkit.federation.backup.encryption import check_size
+
+    with _convert_errors(path, "meshkit backup FILE"), path.open("rb") as file:
+        check_size(os.fstat(file.fileno()).st_size)
+        return Backup.read(file, _list_passphrases(path, passphrase_file))
+
+
+def _list_passphrases(path: Path, passphrase_file: Path | None) -> Iterator[bytes]:
+    """Yield the passphrase of automatic backups, which is in their directory, and then the user's passphrase."""
     from meshkit.federation.backup.create import PASSPHRASE, SUFFIX
 
-    content, beside = read_file(path, "meshkit backup FILE"), path.with_name(PASSPHRASE)
+    beside = path.with_name(PASSPHRASE)
     if path.suffix == SUFFIX and beside.is_file():
-        try:
-            return Backup.parse(content, read_passphrase(beside, {}) or b"")
-        except MeshkitError:
-            if read_passphrase(passphrase_file, os.environ) is None:
-                raise
-    return Backup.parse(content, ask_passphrase(passphrase_file, what="the backup"))
+        yield read_passphrase(beside, {}) or b""
+        if read_passphrase(passphrase_file, os.environ) is None:
+            return
+    yield ask_passphrase(passphrase_file, what="the backup")
+
+
+@contextmanager
+def _convert_errors(path: Path, command: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        hint = f"check the path and the file's permissions, or create the file: {command}"
+        raise UsageError(f"can't read {path}: {error.strerror}", hint=hint) from error

@@ -16,6 +16,7 @@ from fakes.workloads import SERVER_ADDRESS
 from meshkit.backends.base import Keyring, Manifest, Member
 from meshkit.consul import config_entries
 from meshkit.errors import MeshkitError, RejectedError, UnreachableError
+from meshkit.spool import Content
 
 GATEWAY_PORT = 443
 TRUST_DOMAIN = "11111111-2222-3333-4444-555555555555.consul"
@@ -248,13 +249,13 @@ class FakeConsul:
         self._get_authorized_store()
         self._wan.reload(self._datacenter, self._pod)
 
-    def snapshot(self) -> bytes:
+    def snapshot(self) -> Content:
         store = self._get_authorized_store()
         return snapshots.create(pickle.dumps((store.entries, store.policies, store.tokens)))
 
-    def restore_snapshot(self, content: bytes) -> None:
+    def restore_snapshot(self, content: Content) -> None:
         store = self._get_authorized_store()
-        store.entries, store.policies, store.tokens = pickle.loads(snapshots.read(content))  # noqa: S301 - our own data
+        store.entries, store.policies, store.tokens = pickle.loads(snapshots.read(bytes(content)))  # noqa: S301 - our own data
 
     def register(self, entry: Manifest) -> None:
         found = self._get_authorized_store().health.setdefault((entry["Service"]["Service"], False), [])

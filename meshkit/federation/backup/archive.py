@@ -1,37 +1,45 @@
-"""Encrypt and decrypt backups.
+"""Write and read backups, without holding their snapshots in memory.
 
-AES-256-GCM encrypts a tar archive, with a key that scrypt derives from the passphrase. The archive contains the files
-of the state directory, a Consul snapshot of each datacenter, and a list of the Consul versions.
+A backup is an encrypted tar archive. It contains the files of the state directory, a Consul snapshot of each
+datacenter, and a list of the Consul versions.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import os
 import re
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Self
+from functools import partial
+from typing import Any, BinaryIO, Self
 
-from cryptography.exceptions import InvalidTag
-from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
+from meshkit import spool
 from meshkit.consul.names import LEGAL_NAME
 from meshkit.errors import MeshkitError
+from meshkit.federation.backup import encryption
 from meshkit.federation.state.secrets import FederationSecrets
 from meshkit.federation.state.state_directory import AUTHORITY, DAMAGE, IDENTITY, SECRETS, FederationIdentity, has_key
+from meshkit.formats import UPGRADE_HINT, NewerVersionError
+from meshkit.input_files import KIB, MIB, format_size
 
-MAGIC = b"meshkit backup 1\n"
-SALT_BYTES, NONCE_BYTES, KEY_BYTES = 16, 12, 32
+KEY_BYTES = 32
 SCRYPT = {"n": 2**17, "r": 8, "p": 1}
 """The scrypt parameters that OWASP recommends. Deriving a key takes 128 MiB of memory."""
 
 INDEX, STATE, SNAPSHOTS = "backup.json", "state/", "snapshots/"
 SERVER_FILE = re.compile(rf"server-{LEGAL_NAME.pattern}\.pem")
+
+MAX_FILES = 5000
+MAX_STATE_BYTES = 16 * MIB
+"""The limit of all files in a backup together, except for the snapshots."""
+
+_MAX_HEADER_BYTES = 4 * KIB
+_OTHER_BACKUP = "find out who changed the file, and use another backup"
 
 
 @dataclass(frozen=True)
@@ -40,7 +48,7 @@ class Backup:
 
     created_at: datetime
     files: Mapping[str, bytes] = field(repr=False)
-    snapshots: Mapping[str, bytes] = field(repr=False)
+    snapshots: Mapping[str, spool.Content] = field(repr=False)
     versions: Mapping[str, str]
 
     @property
@@ -58,7 +66,7 @@ class Backup:
         """Return whether the backup contains the CA key, which can have a passphrase of its own."""
         return has_key(self.files[AUTHORITY])
 
-    def dump(self, passphrase: bytes) -> bytes:
+    def dump(self, passphrase: bytes) -> spool.Content:
         """Return the encrypted archive."""
         index = {"created_at": self.created_at.isoformat(), "consul": dict(self.versions)}
         files = {
@@ -66,60 +74,80 @@ class Backup:
             **{f"{STATE}{name}": content for name, content in self.files.items()},
             **{f"{SNAPSHOTS}{name}": content for name, content in self.snapshots.items()},
         }
-        salt, nonce = os.urandom(SALT_BYTES), os.urandom(NONCE_BYTES)
-        encrypted = _create_cipher(passphrase, salt).encrypt(nonce, _pack(files), MAGIC)
-        return MAGIC + salt + nonce + encrypted
+        return spool.collect(encryption.encrypt(_pack(files), partial(_derive_key, passphrase)))
 
     @classmethod
     def parse(cls, content: bytes, passphrase: bytes) -> Self:
-        """Decrypt the output of ``dump``. Raise MeshkitError if the passphrase is wrong or the archive is damaged."""
-        if not content.startswith(MAGIC):
-            raise MeshkitError("the file is not a backup", hint="use a file that meshkit backup created")
-        file = io.BytesIO(content[len(MAGIC) :])
-        salt, nonce, encrypted = file.read(SALT_BYTES), file.read(NONCE_BYTES), file.read()
+        """Read a backup that is already in memory."""
+        return cls.read(io.BytesIO(content), [passphrase])
+
+    @classmethod
+    def read(cls, file: BinaryIO, passphrases: Iterable[bytes]) -> Self:
+        """Read the output of ``dump``. Take passphrases only if the file is a backup, and only until one fits.
+
+        Raise MeshkitError if no passphrase fits, or the backup is damaged, too large or of a newer version.
+        """
+        encryption.check_header(file)
+        content = encryption.decrypt(file, (partial(_derive_key, passphrase) for passphrase in passphrases))
         try:
-            files = _unpack(_create_cipher(passphrase, salt).decrypt(nonce, encrypted, MAGIC))
-        except (InvalidTag, ValueError) as error:
-            text = "the passphrase for the backup is wrong, or the file is damaged"
-            raise MeshkitError(text, hint="use the passphrase with which you created the backup") from error
-        try:
-            index: dict[str, Any] = json.loads(files[INDEX])
-            created_at = datetime.fromisoformat(index["created_at"])
-            backup = cls(created_at, _select(files, STATE), _select(files, SNAPSHOTS), index["consul"])
-            _check_names(backup)
-        except DAMAGE:
+            files = _unpack(content)
+            index: dict[str, Any] = json.loads(bytes(files[INDEX]))
+            state = {name: bytes(part) for name, part in _select(files, STATE).items()}
+            backup = cls(datetime.fromisoformat(index["created_at"]), state, _select(files, SNAPSHOTS), index["consul"])
+            _check_content(backup)
+        except NewerVersionError:  # its text can quote the backup
+            raise NewerVersionError("a newer version of meshkit wrote the backup", hint=UPGRADE_HINT) from None
+        except (*DAMAGE, RecursionError, OverflowError, tarfile.TarError):
             text = "the backup has content that meshkit backup does not create"
-            raise MeshkitError(text, hint="find out who changed the file, and use another backup") from None
+            raise MeshkitError(text, hint=_OTHER_BACKUP) from None
         return backup
 
 
-def _check_names(backup: Backup) -> None:
-    """Raise ValueError if a file is missing, or if a name could lead to a path outside the state directory."""
+def _check_content(backup: Backup) -> None:
+    """Raise ValueError if a file is missing or invalid, or if a name could lead outside the state directory."""
     federation = backup.identity.federation
-    names = (federation.name, *(dc.name for dc in federation.datacenters))
+    names = (federation.name, *(dc.name for dc in federation.datacenters), *backup.snapshots)
     others = {name for name in backup.files if not SERVER_FILE.fullmatch(name)}
     if others != {IDENTITY, AUTHORITY, SECRETS} or not all(map(LEGAL_NAME.fullmatch, names)):
         raise ValueError(names)
+    if not all(isinstance(version, str) for version in backup.versions.values()):
+        raise ValueError(INDEX)
+    try:
+        _ = backup.secrets
+    except MeshkitError:
+        raise ValueError(SECRETS) from None
 
 
-def _select(files: Mapping[str, bytes], prefix: str) -> dict[str, bytes]:
+def _derive_key(passphrase: bytes, salt: bytes) -> bytes:
+    return Scrypt(salt=salt, length=KEY_BYTES, **SCRYPT).derive(passphrase)
+
+
+def _select(files: Mapping[str, spool.Content], prefix: str) -> dict[str, spool.Content]:
     return {name.removeprefix(prefix): content for name, content in files.items() if name.startswith(prefix)}
 
 
-def _create_cipher(passphrase: bytes, salt: bytes) -> AESGCM:
-    return AESGCM(Scrypt(salt=salt, length=KEY_BYTES, **SCRYPT).derive(passphrase))
+def _pack(files: Mapping[str, spool.Content]) -> Iterator[bytes]:
+    for name, content in files.items():
+        entry = tarfile.TarInfo(name)
+        entry.size = len(content)
+        yield entry.tobuf()
+        yield from spool.split(content)
+        yield bytes(-entry.size % tarfile.BLOCKSIZE)
+    yield bytes(2 * tarfile.BLOCKSIZE)
 
 
-def _pack(files: Mapping[str, bytes]) -> bytes:
-    target = io.BytesIO()
-    with tarfile.open(fileobj=target, mode="w") as archive:
-        for name, content in files.items():
-            entry = tarfile.TarInfo(name)
-            entry.size = len(content)
-            archive.addfile(entry, io.BytesIO(content))
-    return target.getvalue()
-
-
-def _unpack(content: bytes) -> dict[str, bytes]:
-    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
-        return {entry.name: file.read() for entry in archive if (file := archive.extractfile(entry))}
+def _unpack(content: spool.Content) -> dict[str, spool.Content]:
+    """Return the parts of an archive by name, without reading them. Raise MeshkitError if they exceed a limit."""
+    files, state_bytes = {}, 0
+    with tarfile.open(fileobj=spool.open_content(content, _MAX_HEADER_BYTES), mode="r:") as archive:
+        for count, entry in enumerate(archive, 1):
+            if not entry.isfile() or entry.issparse() or entry.size < 0:
+                raise ValueError(entry.type)
+            files[entry.name] = content[entry.offset_data : entry.offset_data + entry.size]
+            state_bytes += 0 if entry.name.startswith(SNAPSHOTS) else entry.size
+            if count > MAX_FILES:
+                raise MeshkitError(f"the backup contains more than {MAX_FILES} files", hint=_OTHER_BACKUP)
+            if state_bytes > MAX_STATE_BYTES:
+                text = f"the state in the backup is larger than {format_size(MAX_STATE_BYTES)}"
+                raise MeshkitError(text, hint=_OTHER_BACKUP)
+    return files

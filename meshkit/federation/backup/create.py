@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import hashlib
-import io
 import secrets
 import tarfile
 import zlib
 from functools import partial
 
+from meshkit import spool
 from meshkit.backends.base import Ref
 from meshkit.changes import Change
 from meshkit.consul import images
@@ -44,7 +44,7 @@ def create_backup(context: Context) -> tuple[Backup, dict[str, MeshkitError]]:
     return Backup(context.clock.now(), context.state.export_files(), contents, versions), errors
 
 
-def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, bytes]:
+def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, spool.Content]:
     """Return the version of Consul and a snapshot of its data."""
     content = context.consul(dc.name).snapshot()
     if not is_complete(content):
@@ -66,7 +66,7 @@ def save_automatic_backup(context: Context) -> None:
     if passphrase is None:
         passphrase = secrets.token_urlsafe(32).encode()
         folder.write(PASSPHRASE, passphrase)
-    folder.write(f"{backup.created_at:%Y%m%dT%H%M%SZ}{SUFFIX}", backup.dump(passphrase))
+    folder.write(f"{backup.created_at:%Y%m%dT%H%M%SZ}{SUFFIX}", spool.split(backup.dump(passphrase)))
     for path in sorted(folder.path.glob(f"*{SUFFIX}"))[:-KEPT]:
         folder.delete(path.name)
 
@@ -81,15 +81,20 @@ STEP = Step(
 """A step that saves a backup before changes that can't be undone."""
 
 
-def is_complete(content: bytes) -> bool:
+def is_complete(content: spool.Content) -> bool:
     """Return whether a snapshot contains all files with the right checksums.
 
     Consul sends the HTTP status before the data, so the status reports success even if Consul then fails.
     """
+    digests, listed = {}, {}
     try:
-        with tarfile.open(fileobj=io.BytesIO(content), mode="r:gz") as archive:
-            files = {entry.name: file.read() for entry in archive if (file := archive.extractfile(entry))}
+        with tarfile.open(fileobj=spool.open_content(content, spool.CHUNK_BYTES), mode="r:gz") as archive:
+            for entry in archive:
+                file = archive.extractfile(entry)
+                if file and entry.name == CHECKSUMS:
+                    listed = dict(line.split()[::-1] for line in file.read(spool.CHUNK_BYTES).decode().splitlines())
+                elif file:
+                    digests[entry.name] = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]
     except DAMAGE:
         return False
-    listed = dict(line.split()[::-1] for line in files.pop(CHECKSUMS, b"").decode().splitlines())
-    return bool(listed) and listed == {name: hashlib.sha256(file).hexdigest() for name, file in files.items()}
+    return bool(listed) and listed == digests
