@@ -109,21 +109,21 @@ def print_json(value: Any) -> None:
 def say(text: str) -> None:
     """Print progress or a note on stderr, unless --quiet is given."""
     if not settings.quiet:
-        typer.echo(streams.clean(text), err=True)  # a live view replaces the filter of stderr
+        _print_message(text)
 
 
 def print_error(error: MeshkitError) -> None:
     """Print an error with its detail, its parts, its hint and the command that explains it."""
     _line("error", error.message, typer.colors.RED)
     if error.detail:
-        typer.echo(textwrap.indent(streams.clean(error.detail).rstrip(), "  "), err=True)
+        _print_message(error.detail.rstrip(), "  ")
     parts = error.errors if isinstance(error, CombinedError) else ()
     for part in parts:
-        typer.echo(f"  - {part.message}", err=True)
+        _print_message(f"  - {part.message}")
         if part.detail:
-            typer.echo(textwrap.indent(streams.clean(part.detail).rstrip(), "      "), err=True)
+            _print_message(part.detail.rstrip(), "      ")
         if part.hint:
-            typer.echo(f"    hint: {hints.complete(part.hint)}", err=True)
+            _print_message(f"    hint: {hints.complete(part.hint)}")
     if error.hint:
         print_hint(error.hint)
     for note in getattr(error, "__notes__", ()):  # from add_note()
@@ -131,7 +131,7 @@ def print_error(error: MeshkitError) -> None:
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
-        typer.echo(diagnostics.format_traceback(error), err=True)
+        _print_message(diagnostics.format_traceback(error))
 
 
 def print_hint(text: str) -> None:
@@ -150,6 +150,11 @@ def print_usage_error(error: typer.TyperException) -> None:
     context = getattr(error, "ctx", None)
     path = context.command_path if context else "meshkit"
     _line("hint", f"see {path} --help", typer.colors.CYAN)
+
+
+def _print_message(text: str, indent: str = "") -> None:
+    """Print text on stderr. Clean it here, because a live view replaces the filter of stderr while it is shown."""
+    typer.echo(textwrap.indent(streams.clean(text), indent), file=streams.unfiltered(sys.stderr))
 
 
 def _line(word: str, text: str, color: str) -> None:

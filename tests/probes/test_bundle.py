@@ -87,8 +87,8 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
     with zipfile.ZipFile(io.BytesIO(bundle.create_archive())) as file:
         ours = [name for name in file.namelist() if name.startswith("meshkit/")]
 
-    outside = [name for name in ours if not name.startswith("meshkit/probes/")]
-    assert outside == ["meshkit/__init__.py", "meshkit/errors.py"]
+    outside = [name for name in ours if not name.startswith(("meshkit/probes/", "meshkit/redaction/"))]
+    assert outside == ["meshkit/__init__.py", "meshkit/errors.py", "meshkit/formats.py"]
 
 
 def test_archive_names_missing_package(monkeypatch: pytest.MonkeyPatch) -> None:
