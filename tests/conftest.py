@@ -59,9 +59,10 @@ def golden() -> Callable[[str, str], None]:
 
 @pytest.fixture(autouse=True)
 def state_root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Give each test its own state directory and return its path."""
+    """Give each test its own state and configuration directories, and return the path of the first."""
     root = tmp_path / "state"
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(root))
+    monkeypatch.setenv("MESHKIT_CONFIG_DIR", str(tmp_path / "config"))
     return root
 
 

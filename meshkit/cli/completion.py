@@ -5,6 +5,8 @@ The functions import what they need, because most commands import this module.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from meshkit.errors import PAGES, MeshkitError
 
 
@@ -16,10 +18,14 @@ def contexts(incomplete: str) -> list[str]:
 
 
 def tags(incomplete: str) -> list[str]:
-    """Complete tags for the cloud, such as ``cloud=eks``."""
+    """Complete tags for the cloud, such as ``cloud=eks``, and the tags in tags.yaml."""
+    from meshkit.config.tags import load
     from meshkit.platforms.catalog import get_catalog
 
-    return sorted(name for key in get_catalog().platforms if (name := f"cloud={key}").startswith(incomplete))
+    names = {f"cloud={key}" for key in get_catalog().platforms}
+    with suppress(MeshkitError):
+        names |= {f"{name}={value}" for own in load().values() for name, value in own.items()}
+    return sorted(name for name in names if name.startswith(incomplete))
 
 
 def datacenters(incomplete: str) -> list[str]:

@@ -1,12 +1,43 @@
-"""Parse ``--tag`` options."""
+"""Parse ``--tag`` options, and read tags.yaml, which has tags for clusters that the user can't label."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
 
+from meshkit.config import file
+from meshkit.config.problem import Problem
 from meshkit.errors import UsageError
 
 _FORM = "pass NAME=VALUE, or NAME for any value: --tag env=prod"
+_EXAMPLE = "write one line for each context, such as prod-eu: {env: prod, team: payments}"
+
+
+def load() -> Mapping[str, Mapping[str, str]]:
+    """Return the tags in tags.yaml by context. Raise UsageError if the file exists and is invalid."""
+    default = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "meshkit"
+    path = Path(os.environ.get("MESHKIT_CONFIG_DIR") or default) / "tags.yaml"
+    if not os.path.exists(path):  # noqa: PTH110 - Path.exists raises an error if a parent directory is private
+        return {}
+    name, read = file.read(path, _EXAMPLE)
+    if problems := [*read.problems, *_find_problems(read.data)]:
+        raise file.create_error(name, read, problems, _EXAMPLE)
+    return dict(read.data)
+
+
+def _find_problems(data: Any) -> Iterator[Problem]:
+    if not isinstance(data, Mapping):
+        yield Problem((), "expected a mapping from contexts to their tags")
+        return
+    for context, tags in data.items():
+        if not isinstance(tags, Mapping):
+            yield Problem((context,), "expected a mapping of tags")
+            continue
+        for name, value in tags.items():
+            if not isinstance(value, str):
+                yield Problem((context, name), "expected a string", 'put values such as "true" and "2" in quotes')
 
 
 def parse_selectors(selectors: Sequence[str]) -> dict[str, str | None]:

@@ -16,7 +16,10 @@ from meshkit.cli.probe.options import PaceOptions, Selection
 def watch(
     *,
     selection: Selection,
-    interval: Annotated[str, typer.Option(metavar="TIME", help="Time between two probes.")] = "1s",
+    interval: Annotated[str, typer.Option(metavar="TIME", help="Time between two probes (default: 1s).")] = "",
+    rate: Annotated[
+        float | None, typer.Option(metavar="N", help="Probes of each kind per second, instead of --interval.")
+    ] = None,
     timeout: Annotated[
         str, typer.Option(metavar="TIME", help="Timeout of a probe (default: 3s, or 15s for path).")
     ] = "",
@@ -38,7 +41,8 @@ def watch(
     from meshkit.federation.probing import runs, targets
     from meshkit.probes.probe_report import ProbeReport
 
-    timing = request.parse_pace(PaceOptions(interval=interval, timeout=timeout), selection.mechanism)
+    pace = PaceOptions(interval=interval or ("1s" if rate is None else ""), rate=rate, timeout=timeout)
+    timing = request.parse_pace(pace, selection.mechanism)
     found, state = federation.find()
     spec = request.create_spec(selection, [dc.name for dc in found.datacenters], timing)
     now = time.time()

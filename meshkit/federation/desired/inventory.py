@@ -1,7 +1,8 @@
 """List the clusters of all kubeconfigs, and check whether they can join a federation.
 
 Each cluster gets the preflight checks for a federation of only this cluster. Its tags are the labels that all its nodes
-share, the labels of its namespace kube-system, ``cloud`` and ``region``.
+share, the labels of its namespace kube-system, ``cloud`` and ``region``. Tags that a candidate already has take
+precedence.
 """
 
 from __future__ import annotations
@@ -62,8 +63,8 @@ class Inventory:
             zones=platform_detection.detect_zones(nodes, platform),
             version=version,
             nodes=len(nodes),
-            tags={"cloud": key, "region": region} | _find_common_labels(nodes) | _labels(system),
-            shown=_find_user_labels(nodes, system),
+            tags={"cloud": key, "region": region} | _find_common_labels(nodes) | _labels(system) | dict(bare.tags),
+            shown=_find_user_labels(nodes, system) | dict(bare.tags),
         )
         return self._evaluate(kube, found)
 
