@@ -9,6 +9,7 @@ import typer
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.errors import UnreachableError, UsageError
 
 app = App()
@@ -68,7 +69,7 @@ def _run_deep(federation: ExistingFederation, output: str) -> None:
     with federation.open(partial=True) as opened:
         found = examine(opened)
     if output == "json":
-        console.print_json(report.as_json(found))
+        console.print_json(add_old_fields("check --deep", report.as_json(found)))
     else:
         console.print_text(report.as_text(found))
     if UNREACHABLE & {issue.code for issue in found.issues}:

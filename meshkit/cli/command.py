@@ -6,13 +6,14 @@ import inspect
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import MISSING, fields, is_dataclass
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, get_type_hints
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.models import CommandFunctionType
 
+from meshkit.compatibility import command_line
 from meshkit.errors import UsageError
 
 SHARED = frozenset({"kubeconfig", "quiet", "verbose"})
@@ -54,6 +55,8 @@ class Group(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. Without arguments, print the help if a subcommand is required."""
+        if ctx.parent is None and not ctx.resilient_parsing:
+            args = command_line.translate(args, partial(_get_options, ctx), create_notifier())
         if not args and not self.invoke_without_command and not ctx.resilient_parsing:
             typer.echo(ctx.get_help())
             ctx.exit()
@@ -102,6 +105,27 @@ class App(typer.Typer):
     def callback(self, **settings: Any) -> Callable[[CommandFunctionType], CommandFunctionType]:
         """Return a decorator that sets the function to call before a group's subcommands."""
         return _expand_before(super().callback(**settings))
+
+
+def create_notifier() -> command_line.Notify:
+    """Return a function that names the replacement of a deprecated form on stderr, once for each form."""
+    seen = set()
+
+    def notify(old: str, new: str) -> None:
+        if old not in seen:
+            seen.add(old)
+            typer.echo(f"meshkit: note: {old} is deprecated; use {new}", err=True)
+
+    return notify
+
+
+def _get_options(ctx: Any, path: Sequence[str]) -> dict[str, int]:
+    """Return the options of a subcommand of the context's command, and their numbers of values."""
+    for name in path:
+        command = ctx.command.get_command(ctx, name)
+        ctx = command.context_class(command, info_name=name, parent=ctx)
+    options = [param for param in ctx.command.get_params(ctx) if param.param_type_name == "option"]
+    return {name: 0 if each.is_flag else each.nargs for each in options for name in (*each.opts, *each.secondary_opts)}
 
 
 def _expand_before(add: Callable[[Any], Any]) -> Callable[[CommandFunctionType], CommandFunctionType]:

@@ -9,6 +9,7 @@ import typer
 from meshkit.cli import completion, console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
@@ -82,7 +83,7 @@ def _print(diagnosis: Diagnosis, output: str) -> None:
     from meshkit.report.html.trace import as_html
 
     if output == "json":
-        console.print_json(report.as_json(diagnosis))
+        console.print_json(add_old_fields("trace", report.as_json(diagnosis)))
     elif output == "html":
         typer.echo(as_html(diagnosis))
     else:

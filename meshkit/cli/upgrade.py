@@ -11,6 +11,7 @@ import typer
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExecutionOptions, ExistingFederation, RolloutOptions
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.errors import PULL_CHART, UnreachableError, UsageError
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ def _show(federation: Federation, moves: Sequence[DatacenterUpgrade], execution:
     from meshkit.report import upgrade as report
 
     if execution.output == "json":
-        console.print_json(report.as_json(federation, moves, done=not execution.dry_run))
+        console.print_json(add_old_fields("upgrade", report.as_json(federation, moves, done=not execution.dry_run)))
     elif execution.dry_run:
         typer.echo("\n".join(report.as_text(federation, moves)))
     else:

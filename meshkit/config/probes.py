@@ -5,11 +5,12 @@ Errors list all problems with their lines, including unknown datacenters and sch
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from meshkit.compatibility.documents import rename_probe_keys
 from meshkit.config import file, probe_budget, probe_schema
 from meshkit.config.duration import format_duration
 from meshkit.config.probe_schema import KINDS, MECHANISMS
@@ -30,9 +31,15 @@ WITHOUT_CERTIFICATE = frozenset({"tcp", "udp", "icmp", "path", "dns"})
 _EXAMPLE = "show an example: meshkit probe schedule --help"
 
 
-def load(path: Path | str, datacenters: Sequence[str]) -> tuple[ProbeSpec, ...]:
-    """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines."""
+def load(
+    path: Path | str, datacenters: Sequence[str], notify: Callable[[str, str], None] = lambda *_: None
+) -> tuple[ProbeSpec, ...]:
+    """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
+
+    ``notify`` receives each deprecated key and its replacement.
+    """
     name, read = file.read(path, _EXAMPLE)
+    rename_probe_keys(read.data, read.lines, notify)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
     problems = [*read.problems, *problems]
     if problems:

@@ -24,7 +24,7 @@ EPOCH = (1980, 1, 1, 0, 0, 0)
 """The earliest time that a zip file can store."""
 
 PACKAGES = {
-    "meshkit": ("__init__.py", "errors.py", "formats.py", "redaction/*.py", "probes/**/*.py"),
+    "meshkit": ("__init__.py", "errors.py", "compatibility/*.py", "formats.py", "redaction/*.py", "probes/**/*.py"),
     "h2": ("**/*.py",),
     "hpack": ("**/*.py",),
     "hyperframe": ("**/*.py",),
@@ -32,7 +32,7 @@ PACKAGES = {
 }
 """Patterns for the files of each package. The patterns also match files that later versions of a package add."""
 
-EXCLUDED = frozenset({"meshkit/probes/bundle.py"})
+EXCLUDED = frozenset({"meshkit/probes/bundle.py", "meshkit/compatibility/command_line.py"})
 
 
 @cache

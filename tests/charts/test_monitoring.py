@@ -50,7 +50,7 @@ def test_prometheus_accepts_rules(rules: Path) -> None:
     done = promtool(rules.parent, "check", "rules", "--lint-fatal", rules.name)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "8 rules found" in done.stdout
+    assert "9 rules found" in done.stdout
 
 
 def test_rules_fire_as_expected(rules: Path) -> None:
@@ -159,5 +159,5 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    pages = (Path(peer_results.__file__).with_name("pages.py")).read_text()
-    return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', pages))
+    daemon = (Path(peer_results.__file__).with_name("daemon.py")).read_text()
+    return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))

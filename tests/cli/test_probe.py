@@ -213,6 +213,7 @@ def test_schedule_list_merges_equal_entries(meshkit: Meshkit, probing: Probing) 
     ]
     document = json.loads(meshkit("probe", "schedule", "list", "-o", "json").out)
     assert document["eks"][1]["target"] == {"host": "db.example", "port": 5432}
+    assert document["eks"][0]["rungs"] == document["eks"][0]["layers"]
     del probing.scheduled["eks"]
     out = meshkit("probe", "schedule", "list").out
     assert out.endswith("datacenters that are unreachable or have no schedule: eks\n")

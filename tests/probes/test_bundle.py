@@ -87,7 +87,11 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
     with zipfile.ZipFile(io.BytesIO(bundle.create_archive())) as file:
         ours = [name for name in file.namelist() if name.startswith("meshkit/")]
 
-    outside = [name for name in ours if not name.startswith(("meshkit/probes/", "meshkit/redaction/"))]
+    outside = [
+        name
+        for name in ours
+        if not name.startswith(("meshkit/probes/", "meshkit/redaction/", "meshkit/compatibility/"))
+    ]
     assert outside == ["meshkit/__init__.py", "meshkit/errors.py", "meshkit/formats.py"]
 
 

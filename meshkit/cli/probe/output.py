@@ -12,6 +12,7 @@ import typer
 
 from meshkit.cli import console
 from meshkit.cli.probe.options import Form
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.probes import expect as expectations
 from meshkit.probes.expect import Condition
@@ -70,7 +71,7 @@ def render(outcome: ProbeReport, form: Form) -> str:
     from meshkit.report.html.probes import as_html
 
     if form == "json":
-        return json.dumps(report.as_json(outcome), indent=2, ensure_ascii=False)
+        return json.dumps(add_old_fields("probe", report.as_json(outcome)), indent=2, ensure_ascii=False)
     if form == "junit":
         return report.as_junit(outcome)
     if form == "html":

@@ -8,8 +8,9 @@ import typer
 
 from meshkit import hints
 from meshkit.cli import console
-from meshkit.cli.command import App
+from meshkit.cli.command import App, create_notifier
 from meshkit.cli.options import ExistingFederation, Output, Yes, confirm
+from meshkit.compatibility.documents import add_old_fields
 
 app = App(name="schedule", invoke_without_command=True)
 
@@ -67,7 +68,7 @@ def schedule(
 
     found, state = federation.find()
     names = [dc.name for dc in found.datacenters]
-    wanted = probes.load(file, names) if file else (probes.DEFAULT,)
+    wanted = probes.load(file, names, create_notifier()) if file else (probes.DEFAULT,)
     console.say(console.table(plan.COLUMNS, plan.get_rows(wanted)))
     console.say(plan.describe_load(wanted, names))
     confirm(f"run these probes in {', '.join(names)}?", yes=yes)
@@ -94,7 +95,9 @@ def list_(*, federation: ExistingFederation, output: Output = "table") -> None:
         found = schedules.read_schedules(opened)
         missing = [dc.name for dc in opened.federation.datacenters if dc.name not in found]
     if output == "json":
-        console.print_json({name: plan.as_json(one.wanted) for name, one in found.items()})
+        console.print_json(
+            add_old_fields("probe schedule list", {name: plan.as_json(one.wanted) for name, one in found.items()})
+        )
         return
     if not found:
         typer.echo(hints.complete("found no schedule; to create one, run meshkit probe schedule"))

@@ -6,11 +6,14 @@ the schedule, the certificate and the results of peers, and store and export res
 
 from __future__ import annotations
 
+import platform
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from time import time
 
+import meshkit
+from meshkit.compatibility.metrics import add_old_metrics
 from meshkit.errors import MeshkitError
 from meshkit.probes.agent import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.agent.history import History
@@ -41,6 +44,8 @@ class AgentDaemon:
         self.metrics = Metrics(settings.source)
         self.recent = RecentSeries()
         self.unavailable_peers: dict[str, str] = {}
+        self.identity_not_after: float | None = None
+        self.last_window: Sequence[Summary] = ()
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
@@ -109,7 +114,7 @@ class AgentDaemon:
 
     def _close_window(self) -> None:
         with self.lock:
-            summaries = self.window.get_summaries()
+            summaries = self.last_window = self.window.get_summaries()
             self.window = OpenWindow(self.schedule.window_s)
         self.store.add(summaries)
 
@@ -139,6 +144,7 @@ class AgentDaemon:
         with self.lock:
             series = Series(self.config.source, self.config.source, self.config.identity.service, "identity")
             self.metrics.set_certificate(series, (begin, end))
+        self.identity_not_after = end
         return self.config.identity.interval_s
 
     def _fetch_peer_results(self) -> float:
@@ -157,11 +163,38 @@ class AgentDaemon:
         return self.config.otlp.interval_s
 
     def get_metrics(self) -> list[MetricFamily]:
-        """Return the metrics of all probes, and the status of their targets."""
+        """Return the metrics of all probes, the status of their targets, and the metrics of the agent itself."""
         refused = self.schedule.refused_series
         with self.lock:
             families, unhealthy = self.metrics.families(), self.recent.unhealthy
             own = peer_results.read_rows(self.recent.get_rows(refused))
         scheduled = {(each.destination, each.service, each.probe) for each in self.schedule.series - refused}
         statuses = self._peer_results.evaluate(own, unhealthy, scheduled & own.keys())
-        return [*families, *peer_results.families(self.config.source, statuses, unhealthy)]
+        families += peer_results.families(self.config.source, statuses, unhealthy)
+        return list(add_old_metrics([*families, *self._get_agent_metrics()]))
+
+    def _get_agent_metrics(self) -> Iterator[MetricFamily]:
+        """Yield metrics about the agent itself."""
+        labels = (("src_cluster", self.config.source),)
+        build = (*labels, ("version", meshkit.__version__), ("python", platform.python_version()))
+        yield MetricFamily("meshkit_build_info", "gauge", "Versions of the agent and Python.", [(build, 1)])
+        values: dict[str, tuple[str, float]] = {
+            "meshkit_schedule_probes": ("Scheduled probes.", len(self.schedule.probes)),
+            "meshkit_schedule_rejected_probes": (
+                "Invalid probes in the schedule. /health lists them.",
+                len(self.schedule.rejected),
+            ),
+            "meshkit_prober_up": ("Whether the scheduled probes are running.", int(self.prober.works)),
+            "meshkit_prober_restarts_total": ("Restarts of the prober process.", self.prober.restarts),
+            "meshkit_results_flushed_timestamp_seconds": (
+                "Time when results were last stored in the cluster.",
+                self.store.flushed_at,
+            ),
+            "meshkit_results_dropped_total": ("Results that could not be stored.", self.store.dropped),
+        }
+        for name, (text, value) in values.items():
+            yield MetricFamily(name, "counter" if name.endswith("_total") else "gauge", text, [(labels, value)])
+        failures = [((*labels, ("task", name)), task.failures) for name, task in self.tasks.items()]
+        yield MetricFamily(
+            "meshkit_agent_failures_total", "counter", "Failures of the agent's periodic tasks.", failures
+        )

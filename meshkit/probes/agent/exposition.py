@@ -23,8 +23,6 @@ def format_metrics(families: Iterable[MetricFamily]) -> str:
 
 def _format_point(family: MetricFamily, labels: Labels, value: Any) -> str:
     name, text = family.name, ",".join(f'{label}="{_escape(content)}"' for label, content in labels)
-    if family.kind == "summary":
-        return f"{name}_sum{{{text}}} {value[0]!r}\n{name}_count{{{text}}} {value[1]}\n"
     if family.kind != "histogram":
         return f"{name}{{{text}}} {value!r}\n"
     counts = tuple(accumulate(value.counts))

@@ -33,13 +33,19 @@ class Histogram(NamedTuple):
             counts[bisect_left(BOUNDS, get_value(bucket))] += number
         return Histogram(tuple(counts), self.total + values.total)
 
+    def add_equal(self, total: float, number: int) -> Histogram:
+        """Return a copy of the histogram that includes a number of equal values with this sum."""
+        counts = [*self.counts]
+        counts[bisect_left(BOUNDS, total / max(1, number))] += number
+        return Histogram(tuple(counts), self.total + total)
+
 
 @dataclass(frozen=True)
 class MetricFamily:
-    """A metric with its values: numbers, a ``Histogram``, or the sum and count of a summary."""
+    """A metric with its values: each a number or a ``Histogram``."""
 
     name: str
-    kind: Literal["counter", "gauge", "histogram", "summary"]
+    kind: Literal["counter", "gauge", "histogram"]
     help: str
     points: Sequence[tuple[Labels, Any]]
 
@@ -55,7 +61,7 @@ class SeriesMetrics:
             ("service", series.service),
             ("probe", series.probe),
         )
-        self.phases: dict[str, tuple[float, int]] = {}
+        self.phases: dict[str, Histogram] = {}
         self.rtts: dict[str, Histogram] = {}
         self.reasons: dict[str, int] = {}
         self.resent = 0
@@ -65,14 +71,13 @@ class SeriesMetrics:
         self.duration_s: float | None = None
 
     def add(self, summary: Summary) -> None:
-        """Add the summary of a window to the metrics."""
+        """Add a summary to the metrics. It must have at most one sample, because it keeps only sums of phases."""
         for reason, number in summary.reasons.items():
             self.reasons[reason] = self.reasons.get(reason, 0) + number
         self.resent += summary.resent
         self.skipped += summary.skipped
         for name, (spent, number) in summary.phases.items():
-            before, counted = self.phases.get(name, (0.0, 0))
-            self.phases[name] = before + spent, counted + number
+            self.phases[name] = self.phases.get(name, Histogram()).add_equal(spent, number)
         if summary.rtt.count:
             self.rtts[summary.rtt_source] = self.rtts.get(summary.rtt_source, Histogram()).add(summary.rtt)
         self.certificate = summary.certificate or self.certificate
@@ -95,12 +100,14 @@ class Metrics:
         self._certified: set[Series] = set()
         self._refused_series: AbstractSet[Series] = frozenset()
         self._late = 0
+        self._lag = Histogram()
 
     def add(self, results: Sequence[Summary]) -> None:
-        """Add the summaries of a window to the metrics of their series."""
+        """Add summaries of single samples to the metrics of their series."""
         for summary in results:
             self._get(summary.series).add(summary)
             self._late += summary.late
+            self._lag = self._lag.add_equal(summary.latest_s, summary.sent)
 
     def set_certificate(self, series: Series, validity: tuple[float, float]) -> None:
         """Store the validity period of the agent's own certificate."""
@@ -125,10 +132,12 @@ class Metrics:
 
     def families(self) -> list[MetricFamily]:
         """Return all metrics with their current values."""
-        late = [((("src_cluster", self.source),), self._late)]
+        own = (("src_cluster", self.source),)
+        late, lag = [(own, self._late)], [(own, self._lag)]
         return [
             *_of_series(list(self._counted.values())),
             MetricFamily("meshkit_scheduler_late_total", "counter", "Probes that started more than 50 ms late.", late),
+            MetricFamily("meshkit_scheduler_lag_seconds", "histogram", "Delay of the start of probes.", lag),
         ]
 
 
@@ -136,9 +145,9 @@ def _of_series(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
     """Yield all metrics that have a value for each series."""
     yield MetricFamily(
         "meshkit_probe_duration_seconds",
-        "summary",
+        "histogram",
         "Duration of each phase of successful probes.",
-        [((*c.labels, ("phase", name)), spent) for c in shown for name, spent in c.phases.items()],
+        [((*c.labels, ("phase", name)), histogram) for c in shown for name, histogram in c.phases.items()],
     )
     yield MetricFamily(
         "meshkit_probe_rtt_seconds",

@@ -63,8 +63,6 @@ def _format_value(kind: str, value: Any) -> dict[str, Any]:
             "bucketCounts": counts,
             "explicitBounds": list(BOUNDS),
         }
-    if kind == "summary":
-        return {"sum": value[0], "count": str(value[1])}
     return {"asInt": str(value)} if isinstance(value, int) else {"asDouble": value}
 
 

@@ -5,22 +5,25 @@ from __future__ import annotations
 import json
 import math
 import os
-import platform
 import signal
 import threading
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from time import time
 
-import meshkit
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.probes.agent import exposition
 from meshkit.probes.agent.config import Config
 from meshkit.probes.agent.daemon import AgentDaemon
 from meshkit.probes.agent.log import log_event
-from meshkit.probes.agent.metrics import MetricFamily
 from meshkit.probes.agent.periodic_tasks import lower_priority
 from meshkit.probes.agent.recent import COLUMNS
 from meshkit.probes.agent.server import Page, Server, create_json_page, create_server
+from meshkit.probes.summary import merge_summaries
+
+VIEW_FIELDS = ("series", "begin", "width_s", "reasons", "late", "skipped", "fault")
+VIEW_SAMPLES = 3
+"""Minimum number of samples for which ``/view`` shows the open window without the one before it."""
 
 
 def serve(settings: Config) -> int:
@@ -32,6 +35,7 @@ def serve(settings: Config) -> int:
         "/metrics": pages.metrics,
         "/results": pages.results,
         "/recent": pages.recent,
+        "/view": pages.view,
         "/health": pages.health,
     }
     server = create_server(settings.address, settings.listen, by_path)
@@ -72,7 +76,7 @@ class Pages:
 
     def metrics(self, _query: Mapping[str, str]) -> Page:
         """Return the metrics as Prometheus text."""
-        text = exposition.format_metrics([*self._agent.get_metrics(), *self._get_agent_metrics()])
+        text = exposition.format_metrics(self._agent.get_metrics())
         return Page(HTTPStatus.OK, exposition.CONTENT_TYPE, iter([text.encode()]))
 
     def results(self, query: Mapping[str, str]) -> Page:
@@ -94,27 +98,47 @@ class Pages:
         head = {"source": self._source, "now": time(), "unhealthy": unhealthy}
         return create_json_page(head | {"columns": COLUMNS, "rows": rows})
 
+    def view(self, _query: Mapping[str, str]) -> Page:
+        """Return one current window without latencies for each series that should succeed."""
+        agent = self._agent
+        with agent.lock:
+            current, unhealthy = agent.window.get_summaries(), agent.recent.unhealthy
+            enough = {summary.series for summary in current if summary.sent >= VIEW_SAMPLES}
+            merged = merge_summaries([*(each for each in agent.last_window if each.series not in enough), *current])
+            shown = agent.schedule.series - agent.schedule.refused_series
+        found = [summary.as_json() for series, summary in merged.items() if series in shown]
+        windows = [{name: window[name] for name in VIEW_FIELDS if name in window} for window in found]
+        page = {"source": self._source, "now": time(), "unhealthy": unhealthy, "windows": windows}
+        return create_json_page(add_old_fields("/view", page))
+
     def health(self, _query: Mapping[str, str]) -> Page:
         """Return the agent's state, with status 503 if the scheduled probes don't run."""
         agent, works = self._agent, self._agent.prober.works
         schedule = agent.schedule
         value = {
             "source": self._source,
-            "prober": {"works": works, "pid": agent.prober.pid},
+            "prober": {"works": works, "pid": agent.prober.pid, "restarts": agent.prober.restarts},
             "schedule": {
                 "digest": schedule.digest,
                 "probes": len(schedule.probes),
                 "rejected": schedule.rejected,
+                "error": agent.tasks["schedule"].failure,
             },
+            "last_flush": agent.store.flushed_at,
+            "identity_not_after": agent.identity_not_after,
             "unavailable_peers": agent.unavailable_peers,
             "failures": {name: task.failure for name, task in agent.tasks.items() if task.failure},
         }
-        return create_json_page(value, HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE)
+        return create_json_page(
+            add_old_fields("/health", value), HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE
+        )
 
     def _results(self, since: float, wanted: Mapping[str, str]) -> Iterator[bytes]:
         with self._agent.lock:
             still_open = [summary.as_json() for summary in self._agent.window.get_summaries()]
-        yield json.dumps({"source": self._source, "now": time()}).encode()[:-1] + b', "windows": ['
+            head: dict[str, object] = {"source": self._source, "now": time(), "unhealthy": self._agent.recent.unhealthy}
+        head |= {"unreadable": self._agent.store.unreadable}
+        yield json.dumps(add_old_fields("/results", head)).encode()[:-1] + b', "windows": ['
         separator = b""
         for windows in (self._agent.store.since(since, time()), still_open):
             for data in windows:
@@ -122,30 +146,3 @@ class Pages:
                     yield separator + json.dumps(data).encode()
                     separator = b",\n"
         yield b"]}\n"
-
-    def _get_agent_metrics(self) -> Iterator[MetricFamily]:
-        """Yield metrics about the agent itself."""
-        agent = self._agent
-        labels = (("src_cluster", self._source),)
-        build = (*labels, ("version", meshkit.__version__), ("python", platform.python_version()))
-        yield MetricFamily("meshkit_build_info", "gauge", "Versions of the agent and Python.", [(build, 1)])
-        values: dict[str, tuple[str, float]] = {
-            "meshkit_schedule_probes": ("Scheduled probes.", len(agent.schedule.probes)),
-            "meshkit_schedule_rejected_probes": (
-                "Invalid probes in the schedule. /health lists them.",
-                len(agent.schedule.rejected),
-            ),
-            "meshkit_prober_up": ("Whether the scheduled probes are running.", int(agent.prober.works)),
-            "meshkit_prober_restarts_total": ("Restarts of the prober process.", agent.prober.restarts),
-            "meshkit_results_flushed_timestamp_seconds": (
-                "Time when results were last stored in the cluster.",
-                agent.store.flushed_at,
-            ),
-            "meshkit_results_dropped_total": ("Results that could not be stored.", agent.store.dropped),
-        }
-        for name, (text, value) in values.items():
-            yield MetricFamily(name, "counter" if name.endswith("_total") else "gauge", text, [(labels, value)])
-        failures = [((*labels, ("task", name)), task.failures) for name, task in agent.tasks.items()]
-        yield MetricFamily(
-            "meshkit_agent_failures_total", "counter", "Failures of the agent's periodic tasks.", failures
-        )

@@ -43,7 +43,7 @@ class Prober(threading.Thread):
 
     def __init__(self, schedule: ProbeSchedule, identity: str, on_results: OnResults) -> None:
         super().__init__(name="prober", daemon=True)
-        request = {"probes": schedule.probes, "window_s": WINDOW_S, "identity_directory": identity}
+        request = {"probes": schedule.probes, "window_s": WINDOW_S, "identity_directory": identity, "single": True}
         self._request = json.dumps(request).encode() + b"\n"
         self._is_needed = bool(schedule.probes)
         self._on_results = on_results

@@ -41,6 +41,7 @@ class AgentRequest:
     window_s: float
     identities: Mapping[str, MeshCertificate]
     identity_directory: Path | None
+    single: bool = False
 
 
 def parse(line: bytes) -> AgentRequest:
@@ -60,25 +61,32 @@ def parse(line: bytes) -> AgentRequest:
             data.get("window_s", 1.0),
             {name: MeshCertificate(values["cert"], values["key"], values["roots"]) for name, values in identities},
             Path(data["identity_directory"]) if data.get("identity_directory") else None,
+            bool(data.get("single")),
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise UsageError(f"invalid request: {type(error).__name__}") from error
 
 
 class Collector:
-    """Summarizes the samples of each series in consecutive windows."""
+    """Summarizes the samples of each series in consecutive windows. ``single`` gives each sample its own summary."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, single: bool = False) -> None:
+        self._single = single
         self._last_rtts: dict[Series, float | None] = {}
         self._open()
 
     def _open(self) -> None:
         self._summaries: dict[Series, Summary] = {}
+        self._complete: list[Summary] = []
         self._began, self.opened = time(), monotonic()
 
     def add(self, probe: Probe, sample: Sample) -> None:
         """Add a sample to the summary of its series."""
-        self._find(probe.series).add(sample)
+        summary = self._find(probe.series)
+        summary.add(sample)
+        if self._single:
+            self._last_rtts[probe.series] = summary.last_rtt_s
+            self._complete.append(self._summaries.pop(probe.series))
 
     def skip(self, probe: Probe, starts: int) -> None:
         """Add the number of skipped starts to the summary of the probe's series."""
@@ -86,7 +94,7 @@ class Collector:
 
     def close(self) -> list[Summary]:
         """Return the summaries of the current window, and open the next window."""
-        width_s, closed = monotonic() - self.opened, list(self._summaries.values())
+        width_s, closed = monotonic() - self.opened, [*self._complete, *self._summaries.values()]
         for summary in closed:
             summary.width_s = width_s
             self._last_rtts[summary.series] = summary.last_rtt_s
@@ -151,7 +159,7 @@ def run(stdin: int, out: BinaryIO) -> int:
 
 def _run_probes(request: AgentRequest, resources: ProbeResources, answers: OutputWriter, stdin: int) -> None:
     """Run the probes until they are done or the other side closes stdin or stdout. Write a line for each window."""
-    collector, cancelled = Collector(), threading.Event()
+    collector, cancelled = Collector(single=request.single), threading.Event()
 
     def check_input() -> None:
         try:
