@@ -1,0 +1,179 @@
+"""Find the names that users' programs can depend on: commands, options, keys, fields, metrics, routes and codes."""
+
+from __future__ import annotations
+
+import ast
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import typer
+
+import meshkit
+from meshkit import errors
+from meshkit.checks.catalog import ALL_CHECKS
+from meshkit.cli.app import app
+from meshkit.compatibility import command_line, documents, metrics
+from meshkit.config import probe_fields, probe_schema, schema
+from meshkit.probes.reasons import REASONS
+from meshkit.trace.causes import ALL_CAUSES
+
+ROOT = Path(meshkit.__file__).parents[1]
+Names = Iterator[tuple[str, Iterable[str]]]
+
+DOCUMENTS = {
+    "backup inspect": "cli/backup.py",
+    "capture": "report/capture.py",
+    "certificates": "cli/certificates.py",
+    "check": "model.py:CheckResult",
+    "check --deep": "report/doctor.py report/trace.py:finding_as_json",
+    "discover": "report/inventory.py",
+    "dns status": "cli/dns.py:keys",
+    "failover list": "model.py:ServiceFailover",
+    "federate": "report/plan.py changes.py:Change",
+    "federate --adopt": "report/adopt.py",
+    "intentions": "cli/intentions.py",
+    "lab": "cli/lab_views.py",
+    "probe": "report/probes/json_report.py probes/probe_report.py:TargetStatus",
+    "probe schedule list": "cli/probe/plan.py",
+    "render": "cli/render.py",
+    "rotate": "cli/rotate.py",
+    "status": "report/status.py",
+    "trace": "report/trace.py trace/diagnosis.py:HopResult",
+    "upgrade": "report/upgrade.py",
+    "/api/overview": "ui/overview.py:as_json",
+    "/health": "probes/agent/pages.py:health",
+    "/recent": "probes/agent/pages.py:recent probes/agent/recent.py:COLUMNS",
+    "/results": "probes/agent/pages.py:_results probes/summary.py:as_json probes/probe.py:Series",
+    "/view": "probes/agent/pages.py:view probes/agent/pages.py:VIEW_FIELDS",
+}
+"""The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
+
+EXAMPLES = {"capture": "capture.json", "probe": "probes.json"}
+"""Golden files, which also show where each field is."""
+
+
+def find_all() -> dict[str, set[str]]:
+    """Return all public names by their group."""
+    found: dict[str, set[str]] = defaultdict(set)
+    commands = find_commands(typer.main.get_command(app), "meshkit", None)
+    for names in (commands, _find_keys(), find_chart_names(), _find_fields(), find_agent_names(), _find_codes()):
+        for group, members in names:
+            found[group].update(members)
+    for group, members in _find_old_names():
+        found[group].update(members)
+    for old, new in command_line.COMMANDS.items():
+        found[f"command meshkit {old}"] = found[f"command meshkit {new.partition(' -')[0]}"]
+    return found
+
+
+def find_commands(command: Any, path: str, parent: Any) -> Names:
+    """Yield the options and arguments of a command and its subcommands. Arguments are numbered."""
+    context = command.context_class(command, parent=parent)
+    params = command.get_params(context)
+    options = [param for param in params if param.param_type_name == "option"]
+    yield f"command {path}", [name for option in options for name in (*option.opts, *option.secondary_opts)]
+    yield f"command {path}", [f"${number + 1}" for number in range(len(params) - len(options))]
+    for name in command.list_commands(context) if hasattr(command, "list_commands") else ():
+        yield from find_commands(command.get_command(context, name), f"{path} {name}", context)
+
+
+def _find_keys() -> Names:
+    models = {
+        "mesh.yaml": schema.FederationSchema,
+        "mesh.yaml datacenters": schema.DatacenterSchema,
+        "probes.yaml": probe_schema.ProbeSchema,
+        **{f"probes.yaml {name}": probe_fields.create_schema(name) for name in probe_schema.MECHANISMS},
+    }
+    for name, model in models.items():
+        yield f"keys {name}", [field.alias or key for key, field in model.model_fields.items()]
+    yield "keys probes.yaml", probe_schema.MECHANISMS
+    yield "environment", search("meshkit/**/*.py", r'"(MESHKIT_[A-Z_]+|XDG_[A-Z_]+)"')
+
+
+def find_chart_names() -> Names:
+    """Yield the values of the charts, and the alerts."""
+
+    def walk(part: Any) -> Iterator[str]:
+        for key, child in part.get("properties", {}).items() if isinstance(part, dict) else ():
+            yield from (key, *(f"{key}.{each}" for each in walk(child)))
+
+    for path in ROOT.glob("charts/*/values.schema.json"):
+        yield f"values {path.parent.name}", walk(json.loads(path.read_text("utf-8")))
+    yield "alerts", search("charts/mesh-probe/files/rules.yaml", r"alert: (\w+)")
+
+
+def _find_fields() -> Names:
+    for name, sources in DOCUMENTS.items():
+        yield f"json {name}", [field for source in sources.split() for field in read_fields(source)]
+    for name, file in EXAMPLES.items():
+        example = json.loads((ROOT / "tests/golden" / file).read_text("utf-8"))
+        yield f"json {name}", find_paths(documents.add_old_fields(name, example))
+    yield "csv probe", read_fields("report/probes/csv_report.py:COLUMNS")
+
+
+def find_paths(value: Any, path: str = "") -> Iterator[str]:
+    """Yield the paths of all fields in a JSON document, except in objects whose keys are data."""
+    for item in value if isinstance(value, list) else ():
+        yield from find_paths(item, path)
+    for key, child in value.items() if isinstance(value, dict) else ():
+        yield path + key
+        if key not in {"missing", "names", "phases_s", "reasons", "sick", "skipped", "states", "unhealthy"}:
+            yield from find_paths(child, f"{path}{key}.")
+
+
+def read_fields(source: str) -> Iterator[str]:
+    """Yield the keys of dicts in a file's functions or in one function, a class's fields, or a variable's strings."""
+    file, _, name = source.partition(":")
+    for node in ast.walk(ast.parse((ROOT / "meshkit" / file).read_text("utf-8"))):
+        match node:
+            case ast.FunctionDef() if name in {"", node.name}:
+                dicts = [each for each in ast.walk(node) if isinstance(each, ast.Dict)]
+                yield from _get_words(key for each in dicts for key in each.keys)
+            case ast.ClassDef() if name == node.name:
+                yield from (ast.unparse(each.target) for each in node.body if isinstance(each, ast.AnnAssign))
+            case ast.Assign(targets=[ast.Name(id=target)]) if name == target:
+                yield from _get_words(ast.walk(node.value))
+
+
+def _get_words(nodes: Iterable[ast.AST | None]) -> Iterator[str]:
+    values = (node.value for node in nodes if isinstance(node, ast.Constant))
+    return (value for value in values if isinstance(value, str) and value.isidentifier())
+
+
+def find_agent_names() -> Names:
+    """Yield the agent's metrics, labels and routes."""
+    agent = "meshkit/probes/agent/*.py"
+    yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
+    yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
+    yield "routes agent", search("meshkit/probes/agent/pages.py", r'"(/[a-z]+)": ')
+    yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
+
+
+def _find_codes() -> Names:
+    yield "codes errors", errors.PAGES
+    yield "codes checks", [check.code for check in ALL_CHECKS]
+    yield "codes causes", [cause.code for cause in ALL_CAUSES]
+    yield "codes probes", REASONS
+    yield "codes exit", [str(kind.exit_code) for kind in (errors.MeshkitError, *errors.MeshkitError.__subclasses__())]
+
+
+def _find_old_names() -> Names:
+    yield "command meshkit", [command_line.COLOR]
+    for table in (command_line.OPTIONS, command_line.OPTIONS_AS_COMMANDS):
+        yield from ((f"command meshkit {name}", options) for name, options in table.items())
+    yield from ((f"command meshkit {name}", ["$1"]) for name in command_line.ARGUMENTS)
+    yield "keys probes.yaml", documents.PROBE_KEYS
+    for name, objects in documents.FIELDS.items():
+        yield from ((f"json {name}", fields) for fields in objects.values())
+    yield "metrics", [*metrics.ZERO, *(name for name, _ in metrics.RENAMED.values())]
+    yield "labels", [old for _, labels in metrics.RENAMED.values() for old in labels.values()]
+    yield "labels", [old for _, old, _ in metrics.LABELS.values()]
+
+
+def search(files: str, pattern: str) -> set[str]:
+    """Return all matches of a pattern in some files."""
+    return {name for path in ROOT.glob(files) for name in re.findall(pattern, path.read_text("utf-8"))}

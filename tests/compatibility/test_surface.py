@@ -1,0 +1,45 @@
+"""Test that no public name disappears. ``MESHKIT_UPDATE_GOLDEN=1`` adds new names to the list, and removes none."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from compatibility import surface
+
+LIST = Path(__file__).with_name("surface.txt")
+UPDATE = "MESHKIT_UPDATE_GOLDEN"
+Groups = dict[str, set[str]]
+
+
+def read() -> Groups:
+    lines = (line.partition(":") for line in LIST.read_text("utf-8").splitlines())
+    return {group: set(names.split()) for group, _, names in lines}
+
+
+def subtract(first: Groups, second: Groups) -> Groups:
+    return {group: rest for group, names in first.items() if (rest := names - second.get(group, set()))}
+
+
+@pytest.fixture(scope="module")
+def current() -> Groups:
+    return surface.find_all()
+
+
+def test_no_name_disappears(current: Groups) -> None:
+    assert subtract(read(), current) == {}, "keep these names working, for example in meshkit/compatibility"
+
+
+def test_list_has_all_names(current: Groups) -> None:
+    if os.environ.get(UPDATE) == "1":
+        known = read()
+        groups = {group: known.get(group, set()) | current.get(group, set()) for group in sorted({*known, *current})}
+        LIST.write_text("".join(f"{group}: {' '.join(sorted(names))}\n" for group, names in groups.items()), "utf-8")
+    assert subtract(current, read()) == {}, f"{UPDATE}=1 pytest tests/compatibility adds these names to {LIST.name}"
+
+
+def test_each_source_of_fields_exists() -> None:
+    sources = [source for text in surface.DOCUMENTS.values() for source in text.split()]
+    assert [source for source in sources if not any(surface.read_fields(source))] == []
