@@ -19,6 +19,9 @@ from meshkit.redaction.control_characters import escape_controls
 MAX_STDIN = 4 << 20
 """The limit of stdin in bytes. The server's pod holds the input in memory. Consul limits entries to 512 KiB."""
 
+STDIN_NAMES = ("-", "/dev/stdin", "@/dev/stdin")
+"""Some of Consul's commands take text, and read a file only if its name follows @."""
+
 CONTROL = re.compile(rb"\r\n|[\x00-\x1f\x7f]|\xc2[\x80-\x9f]")
 """Control characters in UTF-8. The output is not decoded, because a piece of it can end within a character."""
 
@@ -66,7 +69,7 @@ def consul(
 
 def _read_stdin(arguments: Sequence[str]) -> bytes:
     """Read stdin only if an argument names it, because stdin may never end in a script."""
-    if not any(argument.rpartition("=")[2] in ("-", "/dev/stdin") for argument in arguments):
+    if not any(argument.rpartition("=")[2] in STDIN_NAMES for argument in arguments):
         return b""
     data = sys.stdin.buffer.read(MAX_STDIN + 1)
     if len(data) > MAX_STDIN:
@@ -78,9 +81,13 @@ def _read_stdin(arguments: Sequence[str]) -> bytes:
 
 
 def _find_local_file(arguments: Sequence[str], errors: str) -> str:
-    """Return the argument that names a file on this machine which Consul did not find, or an empty string."""
-    names = (argument.rpartition("=")[2].removeprefix("@") for argument in arguments)
-    return next((name for name in names if f"{name}: no such file" in errors and Path(name).is_file()), "")
+    """Return the argument, with its @, that names a local file which Consul did not find, or an empty string."""
+    for argument in arguments:
+        value = argument.rpartition("=")[2]
+        name = value.removeprefix("@")
+        if f"{name}: no such file" in errors and Path(name).is_file():
+            return value
+    return ""
 
 
 def _write(data: bytes) -> None:

@@ -15,7 +15,7 @@ from fakes.federation import FakeFederation
 from meshkit.backends.base import Ref
 from meshkit.cli.consul import MAX_STDIN
 from meshkit.errors import MeshkitError
-from meshkit.federation.consul_cli import Outcome, read_output
+from meshkit.federation.consul_cli import ConsulCommand, Outcome, read_output
 
 Meshkit = Callable[..., Any]
 
@@ -32,6 +32,24 @@ def test_read_output_separates_stdout_in_chunks_of_any_size(stdout: bytes, size:
 def test_read_output_fails_without_exit_code() -> None:
     with pytest.raises(MeshkitError, match="without an exit code"):
         read_output([b"some output"], "end-", list[bytes]().append)
+
+
+@pytest.mark.usefixtures("world")
+@pytest.mark.parametrize("name", ["-", "/dev/stdin", "@/dev/stdin", "-rules=@/dev/stdin"])
+def test_stdin_reaches_consul(meshkit: Meshkit, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    assert meshkit("federate", "aks", "eks").code == 0
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"rules")))
+    monkeypatch.setattr(ConsulCommand, "run", lambda command, *_: Outcome(0, command.stdin.decode()))
+
+    assert meshkit("consul", "--", "acl", name).err == "rules\n"
+
+
+@pytest.mark.usefixtures("world")
+def test_hint_for_local_file_replaces_its_at_sign_too(meshkit: Meshkit, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert meshkit("federate", "aks", "eks").code == 0
+    monkeypatch.setattr(ConsulCommand, "run", lambda *_: Outcome(1, f"open {__file__}: no such file or directory"))
+
+    assert f"pass - instead of @{__file__} and" in meshkit("consul", "kv", "put", "key", f"@{__file__}").err
 
 
 def test_large_stdin_is_refused(meshkit: Meshkit, monkeypatch: pytest.MonkeyPatch) -> None:
