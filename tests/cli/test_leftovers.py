@@ -7,8 +7,11 @@ import shlex
 import pytest
 
 from fakes.consul import FakeConsul
+from meshkit.backends.base import Ref
 from meshkit.consul import pod_webhook
+from meshkit.consul.names import PROBE
 from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.federation import runner
 from meshkit.federation.steps import settings
 
 
@@ -57,6 +60,15 @@ def test_failed_update_suggests_no_removal(meshkit, world):
     world.wan.helms["eks"].fails_with = "denied"
     (note,) = get_notes(meshkit("federate", "--gateways", "2"))
     assert note.startswith("left in the clusters: the new desired state")
+
+
+def test_unfinished_primary_of_working_secondary_never_suggests_destroy(meshkit, world, monkeypatch):
+    meshkit("federate", "aks", "eks")
+    world.clusters["aks"].delete(Ref("Deployment", PROBE, "consul"))
+    monkeypatch.setattr(runner, "run", fail_with(MeshkitError("denied")))
+    left, again = get_notes(meshkit("federate"))
+    assert left.startswith("left in aks: ")
+    assert again == "to continue, run the command again"
 
 
 def test_failed_preflight_has_no_notes(meshkit, world, monkeypatch):

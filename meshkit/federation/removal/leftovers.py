@@ -47,7 +47,7 @@ def report_installation(context: Context) -> Iterator[None]:
     except KeyboardInterrupt:
         if new := [dc for dc in _get_members(context) if dc.name not in members]:
             names = ", ".join(dc.name for dc in new)
-            context.observe(Note(f"the new objects stay in {names}. {_format_removal(context, new)}"))
+            context.observe(Note(f"the new objects stay in {names}{_format_removal(context, new)}"))
         raise
     except MeshkitError as error:
 
@@ -57,7 +57,7 @@ def report_installation(context: Context) -> Iterator[None]:
         found = _read_all(is_unfinished, _get_members(context), error)
         unfinished = [dc for dc in _get_members(context) if found.get(dc.name, dc.name not in members)]
         if _add_inventory(context, unfinished, error):
-            error.add_note(f"to continue, run the command again. {_format_removal(context, unfinished)}")
+            error.add_note(f"to continue, run the command again{_format_removal(context, unfinished)}")
         elif (after := context.state.identity()) and before and after.federation != before.federation:
             error.add_note(
                 "left in the clusters: the new desired state, which not all datacenters may have yet. "
@@ -85,11 +85,14 @@ def _get_members(context: Context) -> list[Datacenter]:
 
 
 def _format_removal(context: Context, datacenters: Sequence[Datacenter]) -> str:
+    """Return a sentence to append, or an empty string if the removal would include other datacenters."""
     names = [dc.name for dc in datacenters]
     command = ["destroy"] if any(dc.primary for dc in datacenters) else ["leave", *names]
+    if command == ["destroy"] and len(datacenters) < len(_get_members(context)):
+        return ""
     where = "all clusters" if command == ["destroy"] else ", ".join(names)
     words = shlex.join(["meshkit", *command, "--federation", context.federation.name])
-    return f"To remove Consul with its data from {where} instead, run: {words}"
+    return f". To remove Consul with its data from {where} instead, run: {words}"
 
 
 def _add_inventory(context: Context, datacenters: Sequence[Datacenter], error: MeshkitError) -> bool:
