@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -13,6 +14,7 @@ from clusters import FIRST, SECOND
 from federation.mesh import Mesh, wait_for, writes
 from probes.seen import Series, results, wait_for_probes
 
+from meshkit.lab import toolchain
 from released import COMMITS, Release, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -66,7 +68,9 @@ def earlier(
 def use_release(mesh: Mesh, release: Release, folder: Path) -> Earlier:
     """Let a released commit federate, run scheduled probes and a CronJob, and make a backup."""
     found = Earlier(mesh, release, {}, folder / "mesh.backup")
-    run = partial(release.meshkit, environment=mesh.lab.environment)
+    (folder / "helm").symlink_to(toolchain.tool("helm"))  # a release looks for its own version of the lab's tools
+    path = f"{folder}{os.pathsep}{os.environ['PATH']}"
+    run = partial(release.meshkit, environment=mesh.lab.environment | {"PATH": path})
     run("federate", *mesh.names)
     run("allow", *ALLOWED)
     key = "ladder" if release.commit == FIRST_RELEASE else "layers"
