@@ -89,8 +89,8 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
     mesh = earlier.mesh
     identity = mesh.identity()
     assert {(source, probe) for source, _, probe in earlier.sent} >= {
-        (FIRST, "daily"),
-        *((name, probe) for name in mesh.names for probe in ("page", "network", "mesh")),
+        (FIRST, "tcp"),
+        *((name, probe) for name in mesh.names for probe in ("http", "network", "mesh")),
     }
     check_schedule_and_results(earlier)  # the agents still run the released code
 
@@ -125,7 +125,7 @@ def check_probes_continue(mesh: Mesh) -> None:
     run_job(mesh, "after")
     after = results(mesh).sent
     assert [series for series in before if after[series] <= before[series]] == []
-    (daily,) = (series for series in before if series[2] == "daily")
+    (daily,) = (series for series in before if series[2] == "tcp")
     assert after[daily] - before[daily] == 20
 
 

@@ -114,7 +114,7 @@ def test_schedule_is_read_whole(mesh: FakeFederation) -> None:
     assert item
     parsed = schedule.parse(item["data"]["probes.json"])
     assert parsed.rejected == {}
-    assert {series.probe for series in parsed.series} == {"network", "gateway", "rpc", "mesh", "page"}
+    assert {series.probe for series in parsed.series} == {"network", "gateway", "rpc", "mesh", "http"}
 
 
 def test_new_cron_jobs_find_their_program_before_the_agent_is_upgraded(mesh: FakeFederation) -> None:
