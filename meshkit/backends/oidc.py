@@ -101,7 +101,9 @@ class OidcLogin:
             answer = json.loads(data) if response.status == 200 else None  # noqa: PLR2004 - HTTP status OK
         except urllib3.exceptions.HTTPError:
             hint = "check idp-issuer-url and idp-certificate-authority in the kubeconfig"
-            raise UnreachableError("can't connect to the identity provider", hint=hint, scope=self._context) from None
+            raise UnreachableError(
+                "can't reach or verify the identity provider", hint=hint, scope=self._context
+            ) from None
         except (ValueError, RecursionError):
             answer = None
         if not isinstance(answer, dict):

@@ -7,6 +7,7 @@ lock file ``<file>.lock`` prevents two programs from writing at the same time.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -171,7 +172,7 @@ def _locked(path: Path) -> Iterator[None]:
     except MeshkitError as error:
         raise MeshkitError(
             f"can't change the kubeconfig {path}: the file is locked",
-            hint=f"delete the lock file if neither kubectl nor meshkit is running: rm {lock}",
+            hint=f"delete the lock file if neither kubectl nor meshkit is running: rm {shlex.quote(str(lock))}",
         ) from error
     try:
         yield
