@@ -1,7 +1,7 @@
-"""Parse TLS ClientHellos for the server name (SNI) and the protocols (ALPN).
+"""Parse TLS ClientHellos for the server name (SNI), the protocols (ALPN) and the TLS versions.
 
 See RFC 8446 4.1.2, RFC 6066 3 and RFC 7301. Names may contain any text. A ClientHello with a post-quantum key share can
-need two TCP segments. Only the first segment is parsed, because TLS libraries write the names before the key share.
+need two TCP segments, and live captures contain only the first, so its start is enough.
 """
 
 from __future__ import annotations
@@ -12,7 +12,11 @@ from io import BytesIO
 
 from meshkit.capture.pod.packet_truncation import get_record_end, is_client_hello
 
-SERVER_NAME, ALPN = b"\0\0", b"\0\x10"
+SERVER_NAME, ALPN, SUPPORTED_VERSIONS = b"\0\0", b"\0\x10", b"\0\x2b"
+VERSIONS = {0x0301: "TLS 1.0", 0x0302: "TLS 1.1", 0x0303: "TLS 1.2", 0x0304: "TLS 1.3"}
+GREASE = frozenset(bytes((byte, byte)) for byte in range(0x0A, 0x100, 0x10))
+"""Values without a meaning, which clients add to test servers (RFC 8701)."""
+
 SESSION_ID = 43
 """Offset of the session ID in bytes.
 
@@ -22,11 +26,12 @@ It follows the record header, the message header, the version and the random byt
 
 @dataclass(frozen=True)
 class Hello:
-    """The names in a ClientHello. ``server_name`` is empty without an SNI."""
+    """The names in a ClientHello. ``server_name`` is empty without an SNI, and ``versions`` if they are cut off."""
 
     server_name: str = ""
     protocols: tuple[str, ...] = ()
     is_complete: bool = True
+    versions: tuple[str, ...] = ()
 
 
 def parse(payload: bytes) -> Hello | None:
@@ -43,13 +48,22 @@ def parse(payload: bytes) -> Hello | None:
             extensions[kind] = _read_vector(data, 2)
     name = extensions.get(SERVER_NAME, b"")[5:].decode("ascii", "backslashreplace")
     protocols = tuple(_read_protocols(extensions.get(ALPN, b"")))
-    return Hello(name, protocols, is_complete=len(payload) >= get_record_end(payload))
+    is_complete = len(payload) >= get_record_end(payload)
+    # Clients without TLS 1.3 name their version only at the start of the message.
+    offered = extensions.get(SUPPORTED_VERSIONS, b"")[1:] or (payload[9:11] if is_complete else b"")
+    return Hello(name, protocols, is_complete, _read_versions(offered))
+
+
+def _read_versions(content: bytes) -> tuple[str, ...]:
+    pairs = (content[place : place + 2] for place in range(0, len(content) - 1, 2))
+    return tuple(VERSIONS.get(int.from_bytes(pair), f"0x{pair.hex()}") for pair in pairs if pair not in GREASE)
 
 
 def _read_protocols(content: bytes) -> list[str]:
     names, found = BytesIO(content[2:]), []
     while length := names.read(1):
-        found.append(names.read(length[0]).decode(errors="backslashreplace"))
+        if (name := names.read(length[0])) not in GREASE:
+            found.append(name.decode(errors="backslashreplace"))
     return found
 
 

@@ -18,6 +18,7 @@ from meshkit.capture.traffic_type import TrafficType, classify
 
 State = Literal["opening", "unanswered", "refused", "open", "closed", "reset"]
 Direction = Literal["in", "out", ""]
+MAX_HELLO = 8192
 ANSWER_NS = 1_000_000_000
 """The time in nanoseconds after which a SYN without a response counts as unanswered.
 
@@ -49,6 +50,7 @@ class Connection:
     refused: bool = False
     hello: Hello | None = None
     held: list[Packet] = field(default_factory=list)
+    _hello_start: bytes = b""
     _syns: int = 0
     _syn_acks: int = 0
     _syn_ns: int = 0
@@ -98,7 +100,8 @@ class Connection:
     @property
     def has_final_name(self) -> bool:
         """Return whether the SNI can't change anymore."""
-        return self.client.bytes > 0 or not self.from_begin or self.has_ended
+        is_waiting = bool(self._hello_start) and not (self.hello and self.hello.server_name)
+        return (self.client.bytes > 0 and not is_waiting) or not self.from_begin or self.has_ended
 
     def _measure_handshake(self, segment: TcpSegment, *, by_client: bool) -> None:
         flags, time_ns = segment.flags, segment.time_ns
@@ -128,8 +131,12 @@ class Connection:
         self.refused = not by_client and self.from_begin and not self._syn_acks
 
     def _read_hello(self, segment: TcpSegment) -> None:
-        """Parse the client's first payload as a ClientHello. Ignore later segments."""
-        if self.hello is None and self.client.first is not None:
-            begin = (self.client.first + self.from_begin) % SEQUENCES
-            if segment.sequence == begin:
-                self.hello = parse(segment.payload)
+        """Parse the client's first payload as a ClientHello. Add later segments while it is incomplete."""
+        if (self.hello and not self._hello_start) or self.client.first is None:
+            return
+        expected = self.client.first + self.from_begin + len(self._hello_start)
+        if (segment.sequence + bool(segment.flags & SYN) - expected) % SEQUENCES == 0:
+            payload = self._hello_start + segment.payload
+            self.hello = parse(payload)
+            can_continue = len(segment.payload) == segment.length and len(payload) < MAX_HELLO
+            self._hello_start = payload if self.hello and not self.hello.is_complete and can_continue else b""

@@ -1,84 +1,69 @@
-"""Analyze a pcap or pcapng file from tcpdump, Wireshark or meshkit. The file may be compressed with gzip."""
+"""Analyze a pcap or pcapng file from tcpdump, Wireshark or meshkit."""
 
 from __future__ import annotations
 
-import logging
-import struct
-from collections.abc import Collection, Iterator
+import shlex
+from collections.abc import Collection
+from io import BufferedReader
 from pathlib import Path
-from typing import Any, BinaryIO
 
-from scapy.error import Scapy_Exception
-from scapy.utils import RawPcapReader
-
-from meshkit.capture.packet import OUTGOING, Packet
-from meshkit.capture.session import CaptureSession, Result
+from meshkit.capture import link
+from meshkit.capture.pcap_file import MAX_EXPANSION, CaptureFile, DamagedError, ExpansionError, UnknownFormatError
+from meshkit.capture.pcap_writer import CaptureWriter
+from meshkit.capture.session import CaptureSession, Losses, Result
 from meshkit.errors import MeshkitError, UsageError
 
-NANOSECONDS = 1_000_000_000
-LINK_TYPES: dict[int, tuple[int, slice | None]] = {
-    1: (14, None),
-    101: (0, None),
-    113: (16, slice(2)),
-    276: (20, slice(10, 11)),
-}
-"""For each link type, the offset of the IP header and the position of the packet's direction, if stored.
-
-The link types are Ethernet, raw IP, and Linux cooked v1 and v2. See https://www.tcpdump.org/linktypes.html.
-"""
+COMPRESSORS = {b"\x28\xb5\x2f\xfd": "zstd", b"\x04\x22\x4d\x18": "lz4", b"\xfd7zX": "xz", b"BZh9": "bzip2"}
+"""The programs that decompress other formats than gzip, by the first bytes of their files."""
 
 
-def read_file(path: Path, sni: str = "", ports: Collection[int] = ()) -> Result:
-    """Analyze a capture file. ``sni`` is a pattern that selects connections, and ``ports`` are known server ports."""
-    session = CaptureSession(str(path), sni, ports)
-    for packet in _read_packets(path):
-        session.take(packet)
-    return session.result()
-
-
-def _read_packets(path: Path) -> Iterator[Packet]:
-    """Yield the packets of a file, including those without an IP header. Raise MeshkitError if the file is invalid."""
-    logging.getLogger("scapy").setLevel(logging.CRITICAL)  # meshkit reports problems itself
-    with _open(path) as file:
-        try:
-            reader = RawPcapReader(file)
-        except (Scapy_Exception, OSError, EOFError, struct.error, ValueError, IndexError, KeyError, TypeError) as error:
-            hint = "pass a pcap or pcapng file from tcpdump or Wireshark"
-            raise UsageError(f"{path} is not a capture file", hint=hint) from error
-        while True:
-            try:
-                data, meta = next(reader)
-            except StopIteration:
-                return
-            except Exception as error:  # scapy raises many exceptions for invalid files
-                hint = f"check the file: tcpdump -r {path}"
-                raise MeshkitError(f"{path}: invalid packet: {type(error).__name__}", hint=hint) from error
-            kind = meta.linktype if hasattr(meta, "tshigh") else reader.linktype
-            if kind not in LINK_TYPES:
-                hint = "use a capture with Ethernet, Linux cooked or raw IP packets"
-                raise UsageError(f"{path}: unsupported link type {kind}", hint=hint)
-            begin, direction = LINK_TYPES[kind]
-            outgoing = None if direction is None else int.from_bytes(data[direction], "big") == OUTGOING
-            size = max(0, (meta.wirelen or len(data)) - begin)
-            yield Packet(_get_time(meta, reader), outgoing, size, data[begin:])
-
-
-def _open(path: Path) -> BinaryIO:
+def read_file(
+    path: Path, sni: str = "", ports: Collection[int] = (), writer: CaptureWriter | None = None, count: int = 0
+) -> Result:
+    """Analyze a capture file. See CaptureSession for the arguments. Raise MeshkitError if the file is invalid."""
     try:
-        if path.stat().st_size == 0:
-            raise UsageError(f"{path} is empty", hint="create the capture again")
-        return path.open("rb")
+        with path.open("rb") as file:
+            return read_stream(file, str(path), CaptureSession(str(path), sni, ports, writer, count))
     except OSError as error:
         raise UsageError(f"can't read {path}: {error.strerror}", hint="pass a readable file with --read") from error
 
 
-def _get_time(meta: Any, reader: Any) -> int:
-    """Return a packet's time in nanoseconds.
+def read_stream(file: BufferedReader, name: str, session: CaptureSession) -> Result:
+    """Analyze an open capture file. A file that ends in the middle of a packet gives a result with a note."""
+    start, quoted = file.peek(4)[:4], shlex.quote(name)
+    if not start:
+        raise UsageError(f"{name} is empty", hint="create the capture again")
+    capture = CaptureFile(file)
+    try:
+        notes = _take_frames(capture, name, session)
+    except UnknownFormatError as error:
+        hint = "pass a pcap or pcapng file from tcpdump or Wireshark"
+        if start in COMPRESSORS:
+            hint = f"decompress the file: {COMPRESSORS[start]} -d < {quoted} > plain.pcap"
+        raise UsageError(f"{name} is not a capture file", hint=hint) from error
+    except ExpansionError as error:
+        text = f"{name} expands to more than the limit of {MAX_EXPANSION} times its size"
+        raise UsageError(text, hint=f"decompress the file: gzip -d < {quoted} > plain.pcap") from error
+    except DamagedError as error:
+        text = f"can't read {name} after packet {session.table.packets}: {error}"
+        raise MeshkitError(text, hint=f"copy the readable packets: editcap {quoted} readable.pcapng") from error
+    return session.result(Losses(kernel=capture.dropped), notes)
 
-    pcapng files store the time as two halves of a number, and define the number's unit.
-    """
-    if hasattr(meta, "tshigh"):
-        if meta.tshigh is None or not meta.tsresol:
-            return 0
-        return int(((meta.tshigh << 32) + meta.tslow) * NANOSECONDS // meta.tsresol)
-    return int(meta.sec * NANOSECONDS + meta.usec * (1 if reader.nano else 1000))
+
+def _take_frames(capture: CaptureFile, name: str, session: CaptureSession) -> list[str]:
+    """Pass the file's packets to the session, and return notes about the file."""
+    links, notes = set(), []
+    try:
+        for frame in capture.read_frames():
+            links.add(frame.link)
+            session.take(link.extract_packet(frame))
+            if session.is_full:
+                break
+    except EOFError:
+        notes.append("the file is cut short, so its last packet is missing")
+    if unknown := ", ".join(map(str, sorted(links - link.LINK_TYPES)[:10])):
+        if not links & link.LINK_TYPES:
+            hint = "use a capture with Ethernet, Linux cooked, loopback, NFLOG or raw IP packets"
+            raise UsageError(f"{name}: unsupported link type {unknown}", hint=hint)
+        notes.append(f"packets with the unsupported link type {unknown} count as not IP")
+    return notes

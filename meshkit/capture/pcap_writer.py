@@ -18,6 +18,7 @@ MAGIC, VERSION, MAX_LENGTH = 0xA1B23C4D, (2, 4), 1 << 18
 LINUX_SLL2 = 276
 """The link type "Linux cooked v2", which stores the direction of packets. https://www.tcpdump.org/linktypes.html"""
 
+RAW_IP = 101
 FILE_HEAD = struct.Struct("=IHHiIII")
 PACKET_HEAD = struct.Struct("=IIII")
 SLL2_HEAD = struct.Struct("!HHIHBB8s")
@@ -25,11 +26,15 @@ ETHERNET_DEVICE = 1
 
 
 class CaptureWriter:
-    """A pcap file, which is created with its first packet or when it is closed. Packets must already be truncated."""
+    """A pcap file, which is created with its first packet or when it is closed. Packets must already be truncated.
 
-    def __init__(self, path: Path, *, force: bool = False) -> None:
+    Without ``directions``, the file contains raw IP packets.
+    """
+
+    def __init__(self, path: Path, *, force: bool = False, directions: bool = True) -> None:
         self._path = path
         self._force = force
+        self._link = LINUX_SLL2 if directions else RAW_IP
         self._file: BinaryIO | None = None
 
     def check(self) -> None:
@@ -59,9 +64,10 @@ class CaptureWriter:
         """Write a packet."""
         protocol = 0x86DD if packet.data[:1] and packet.data[0] >> 4 == 6 else 0x0800  # noqa: PLR2004 - IPv6
         direction = OUTGOING if packet.outgoing else 0
-        data = SLL2_HEAD.pack(protocol, 0, 0, ETHERNET_DEVICE, direction, 0, b"") + packet.data
+        link = SLL2_HEAD.pack(protocol, 0, 0, ETHERNET_DEVICE, direction, 0, b"") if self._link == LINUX_SLL2 else b""
+        data = link + packet.data
         seconds, nanoseconds = divmod(packet.time_ns, NANOSECONDS)
-        head = PACKET_HEAD.pack(seconds % (1 << 32), nanoseconds, len(data), SLL2_HEAD.size + packet.size)
+        head = PACKET_HEAD.pack(seconds % (1 << 32), nanoseconds, len(data), len(link) + packet.size)
         with self._converted_errors():
             self._get_file().write(head + data)
 
@@ -69,7 +75,7 @@ class CaptureWriter:
         if self._file is None:
             # "x" fails if the file was created after the check.
             self._file = self._path.open("wb" if self._force else "xb")
-            self._file.write(FILE_HEAD.pack(MAGIC, *VERSION, 0, 0, MAX_LENGTH, LINUX_SLL2))
+            self._file.write(FILE_HEAD.pack(MAGIC, *VERSION, 0, 0, MAX_LENGTH, self._link))
         return self._file
 
     @contextmanager

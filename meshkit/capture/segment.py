@@ -10,20 +10,25 @@ from meshkit.capture.packet import Packet
 FIN, SYN, RST, ACK = 0x01, 0x02, 0x04, 0x10
 TCP = 6
 V4, V6 = 4, 6
+V6_EXTENSIONS, V6_FRAGMENT = (0, 43, 44, 60), 44
+END_OF_OPTIONS, NO_OPTION = 0, 1
 V4_HEAD, V6_HEAD, TCP_HEAD = 20, 40, 20
 
 NOT_IP, NOT_TCP, PART_OF_A_PACKET, CUT_SHORT = "not IP", "not TCP", "fragments", "cut short"
 
 # scapy would take 110 us per packet, which is too slow for a busy gateway.
 _V4 = struct.Struct("!BxHxxHxB2x4s4s")
-_TCP = struct.Struct("!HHI4xBBH")
+_TCP = struct.Struct("!HHIIBBH")
 Address = bytes
 """An IP address in binary form: 4 bytes for IPv4 or 16 bytes for IPv6."""
 
 
 @dataclass(slots=True)
 class TcpSegment:
-    """A TCP segment. ``length`` is the payload's original length, and ``payload`` is its captured part."""
+    """A TCP segment. ``length`` is the payload's original length, and ``payload`` is its captured part.
+
+    ``id`` is the identification in an IPv4 header.
+    """
 
     time_ns: int
     outgoing: bool | None
@@ -37,6 +42,8 @@ class TcpSegment:
     length: int
     payload: bytes
     mss: int | None = None
+    acknowledged: int = 0
+    id: bytes = b""
 
 
 class SkippedError(ValueError):
@@ -54,7 +61,7 @@ def parse_segment(packet: Packet) -> TcpSegment:
     begin, total, source, destination = _v4(data) if version == V4 else _v6(data)
     if len(data) < begin + TCP_HEAD:
         raise SkippedError(CUT_SHORT)
-    source_port, destination_port, sequence, offset, flags, window = _TCP.unpack_from(data, begin)
+    source_port, destination_port, sequence, acknowledged, offset, flags, window = _TCP.unpack_from(data, begin)
     head = begin + 4 * (offset >> 4)
     # With segmentation offload, packets can be larger than 64 KiB and have a length of 0 in the header.
     end = total or packet.size
@@ -73,6 +80,8 @@ def parse_segment(packet: Packet) -> TcpSegment:
         end - head,
         data[head:end],
         _mss(data[begin + TCP_HEAD : head]) if flags & SYN else None,
+        acknowledged,
+        data[4:6] if version == V4 else b"",
     )
 
 
@@ -90,15 +99,26 @@ def _v4(data: bytes) -> tuple[int, int, Address, Address]:
 
 
 def _v6(data: bytes) -> tuple[int, int, Address, Address]:
-    """Parse an IPv6 header like ``_v4``. In practice, TCP packets have no extension headers."""
+    """Parse an IPv6 header like ``_v4``. Skip its extension headers (RFC 8200)."""
     if len(data) < V6_HEAD:
         raise SkippedError(CUT_SHORT)
-    if data[6] != TCP:
+    protocol, begin = data[6], V6_HEAD
+    while protocol in V6_EXTENSIONS:
+        if len(data) < begin + 8:
+            raise SkippedError(CUT_SHORT)
+        if protocol == V6_FRAGMENT and int.from_bytes(data[begin + 2 : begin + 4], "big") >> 3:
+            raise SkippedError(PART_OF_A_PACKET)
+        protocol, begin = data[begin], begin + 8 + 8 * data[begin + 1]
+    if protocol != TCP:
         raise SkippedError(NOT_TCP)
     length = int.from_bytes(data[4:6], "big")
-    return V6_HEAD, V6_HEAD + length if length else 0, data[8:24], data[24:40]
+    return begin, V6_HEAD + length if length else 0, data[8:24], data[24:40]
 
 
 def _mss(options: bytes) -> int | None:
-    """Return the maximum segment size (MSS), or None if it is not the first TCP option."""
-    return int.from_bytes(options[2:4], "big") if options[:2] == b"\2\4" else None
+    """Return the maximum segment size (MSS) from TCP options, or None."""
+    while len(options) >= 4 and options[0] != END_OF_OPTIONS:  # noqa: PLR2004 - the option's size
+        if options.startswith(b"\2\4"):
+            return int.from_bytes(options[2:4], "big")
+        options = options[1 if options[0] == NO_OPTION else max(2, options[1]) :]
+    return None

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from meshkit.capture.connection import Connection
 from meshkit.capture.packet import Packet
 from meshkit.capture.pcap_writer import CaptureWriter
+from meshkit.capture.pod.packet_truncation import count_kept_bytes
 from meshkit.capture.table import Table
 from meshkit.capture.totals import Destination, Totals
 
@@ -16,13 +19,24 @@ MAX_HELD = 32
 """The maximum number of packets that are kept for a connection until its SNI is known."""
 
 
+class Losses(NamedTuple):
+    """The numbers of packets that the kernel dropped, and that the capture program dropped when its buffer was full."""
+
+    kernel: int = 0
+    buffer: int = 0
+
+
+NO_LOSSES = Losses()
+
+
 @dataclass(frozen=True)
 class Result:
     """The result of a capture. ``source`` is a datacenter or a file. Times are Unix times.
 
-    ``lost`` counts packets that were dropped because the capture was too slow, and ``skipped`` those that could not be
+    ``losses`` are packets that were dropped because the capture was too slow, and ``skipped`` those that could not be
     analyzed, by reason. ``forgotten`` counts connections that are only in the totals, because there were too many
-    or their ports were reused. ``names`` maps IP addresses to names.
+    or their ports were reused. ``names`` maps IP addresses to names. ``copies`` counts packets that had already
+    appeared on another interface.
     """
 
     source: str
@@ -32,35 +46,62 @@ class Result:
     bytes: int = 0
     began: float | None = None
     ended: float | None = None
-    lost: int = 0
+    losses: Losses = NO_LOSSES
     skipped: Mapping[str, int] = field(default_factory=dict)
     forgotten: int = 0
     notes: tuple[str, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
+    copies: int = 0
+
+    @property
+    def lost(self) -> int:
+        """Return the number of dropped packets."""
+        return sum(self.losses)
 
 
 class CaptureSession:
     """A capture. It is not thread-safe.
 
-    ``sni`` is a pattern that selects connections (empty for all), and ``ports`` are known server ports.
+    ``sni`` is a pattern that selects connections (empty for all), and ``ports`` are known server ports. The
+    capture ends after ``count`` selected packets, unless that is 0.
     """
 
     def __init__(
-        self, source: str, sni: str = "", ports: Collection[int] = (), writer: CaptureWriter | None = None
+        self,
+        source: str,
+        sni: str = "",
+        ports: Collection[int] = (),
+        writer: CaptureWriter | None = None,
+        count: int = 0,
     ) -> None:
         self._source = source
         self._sni = sni
         self._writer = writer
+        self._left = count or math.inf
         self.table = Table(ports, sni)
 
-    def take(self, packet: Packet, pod: str = "") -> None:
-        """Process a packet."""
-        connection = self.table.add(packet, pod)
-        if self._writer:
-            for selected in self._select(packet, connection) if self._sni else (packet,):
-                self._writer.write(selected)
+    @property
+    def is_full(self) -> bool:
+        """Return whether the capture has the requested number of packets."""
+        return self._left <= 0
 
-    def result(self, lost: int = 0, notes: Sequence[str] = (), names: Mapping[str, str] | None = None) -> Result:
+    def take(self, packet: Packet, pod: str = "") -> None:
+        """Process a packet, unless the capture is full."""
+        if self.is_full:
+            return
+        copies, connection = self.table.copies, self.table.add(packet, pod)
+        if self.table.copies > copies:
+            return
+        if packet.point and (self._writer or self._sni):  # files can contain payloads
+            packet = packet._replace(data=packet.data[: count_kept_bytes(packet.data)])
+        for selected in self._select(packet, connection) if self._sni else (packet,):
+            if self._writer and not self.is_full:
+                self._writer.write(selected)
+            self._left -= 1
+
+    def result(
+        self, losses: Losses = NO_LOSSES, notes: Sequence[str] = (), names: Mapping[str, str] | None = None
+    ) -> Result:
         """Return the current result."""
         table = self.table
         return Result(
@@ -71,15 +112,16 @@ class CaptureSession:
             table.bytes,
             None if table.first_ns is None else table.first_ns / NANOSECONDS,
             None if table.first_ns is None else table.last_ns / NANOSECONDS,
-            lost,
+            losses,
             dict(table.skipped),
             table.forgotten,
             tuple(notes),
             names or {},
+            table.copies,
         )
 
     def _select(self, packet: Packet, connection: Connection | None) -> Sequence[Packet]:
-        """Return the packets to write to the file. Keep a connection's first packets until its SNI is known."""
+        """Return the packets with a matching SNI. Keep a connection's first packets until its SNI is known."""
         if connection is None:
             return ()
         if not connection.has_final_name:

@@ -11,6 +11,7 @@ from copy import deepcopy
 from fnmatch import fnmatchcase
 
 from meshkit.capture.connection import Connection, Direction
+from meshkit.capture.copies import Copies
 from meshkit.capture.packet import Packet
 from meshkit.capture.segment import ACK, SYN, Address, SkippedError, TcpSegment, parse_segment
 from meshkit.capture.totals import Destination, Totals, get_destination
@@ -35,6 +36,8 @@ class Table:
         self._connections: dict[Key, Connection] = {}
         self._ended: dict[Key, None] = {}
         self._sums: dict[Destination, Totals] = {}
+        self._copies = Copies()
+        self.copies = 0
         self.packets = 0
         self.bytes = 0
         self.forgotten = 0
@@ -43,7 +46,7 @@ class Table:
         self.last_ns = 0
 
     def add(self, packet: Packet, pod: str = "") -> Connection | None:
-        """Process a packet. Return its connection, or None if the packet can't be analyzed."""
+        """Process a packet. Return its connection, or None if the packet is a copy or can't be analyzed."""
         self.packets += 1
         self.bytes += packet.size
         self.last_ns = max(self.last_ns, packet.time_ns)
@@ -52,6 +55,9 @@ class Table:
             found = parse_segment(packet)
         except SkippedError as reason:
             self.skipped[str(reason)] += 1
+            return None
+        if packet.point and self._copies.is_copy(found, packet.point):
+            self.copies += 1
             return None
         connection, by_client = self._find(found, pod)
         ended = connection.has_ended

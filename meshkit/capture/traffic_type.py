@@ -16,15 +16,14 @@ from meshkit.capture.client_hello import Hello
 WAN_GOSSIP = frozenset({"consul/wan-gossip/packet", "consul/wan-gossip/stream"})
 RPC = "consul/"
 
-SERVICE = re.compile(r"(?:([^.]+)\.)?([^.]+)\.default\.([^.]+)\.internal\..+", re.IGNORECASE)
-GATEWAY = re.compile(r"([^.]+)\.internal\..+", re.IGNORECASE)
-SERVER = re.compile(r"(?:[^.]+\.)?server\.([^.]+)\..+", re.IGNORECASE)
-
 Kind = Literal[
     "wan gossip",
     "server rpc",
     "server",
     "service",
+    "query",
+    "peer",
+    "peering",
     "gateway",
     "other",
     "no name",
@@ -35,11 +34,31 @@ Kind = Literal[
     "rest",
 ]
 
+FORMS: tuple[tuple[Kind, str], ...] = (
+    ("service", "(?:<subset>.)?<service>.<namespace>.<datacenter>.internal"),
+    ("service", "(?:<subset>.)?<service>.<namespace>.<partition>.<datacenter>.internal-v1"),
+    ("peer", "<service>.<namespace>.<partition>.<datacenter>.external"),
+    ("query", "<service>.(?=default.)<namespace>.<datacenter>.query"),
+    ("gateway", "<datacenter>.internal"),
+    ("gateway", "<partition>.<datacenter>.internal-v1"),
+    ("peering", "server.<datacenter>.peering"),
+    ("server", "(?:[^.]+.)?server.<datacenter>"),
+)
+"""The names that Consul puts before a domain. ``<field>`` matches one label, and a dot matches only a dot."""
+
+PATTERNS = tuple(
+    (kind, re.compile(re.sub(r"<(\w+)>", r"(?P<\1>[^.]+)", form.replace(".", r"\.")) + r"\..+", re.IGNORECASE))
+    for kind, form in FORMS
+)
+
 LABELS: dict[Kind, str] = {
     "wan gossip": "WAN gossip to {dc}",
     "server rpc": "server RPC in {dc}",
     "server": "servers of {dc}, unknown protocol",
     "service": "service {service} in {dc}",
+    "query": "query {service} in {dc}",
+    "peer": "service {service} of peer {dc}",
+    "peering": "peering with {dc}",
     "gateway": "gateway of {dc}",
     "other": "name {name}",
     "no name": "TLS without SNI",
@@ -53,18 +72,22 @@ LABELS: dict[Kind, str] = {
 
 @dataclass(frozen=True)
 class TrafficType:
-    """The purpose of a connection."""
+    """The purpose of a connection. For the kind ``peer``, ``datacenter`` is the peer's name."""
 
     kind: Kind
     datacenter: str = ""
     service: str = ""
     subset: str = ""
     name: str = ""
+    namespace: str = ""
+    partition: str = ""
 
     @property
     def label(self) -> str:
         """Return a description such as ``service backend in aks`` or ``WAN gossip to aks``."""
-        service = f"{self.service} (subset {self.subset})" if self.subset else self.service
+        service = f"{self.service}.{self.namespace}.{self.partition or 'default'}"
+        service = service.removesuffix(".default").removesuffix(".default")
+        service += f" (subset {self.subset})" if self.subset else ""
         return LABELS[self.kind].format(dc=self.datacenter, service=service, name=self.name)
 
 
@@ -74,13 +97,13 @@ def classify(hello: Hello) -> TrafficType:
     name = hello.server_name
     if not name:
         return TrafficType("no name" if hello.is_complete else "cut")
-    if found := SERVICE.fullmatch(name):
-        return TrafficType("service", found[3], found[2], found[1] or "")
-    if found := GATEWAY.fullmatch(name):
-        return TrafficType("gateway", found[1])
-    if found := SERVER.fullmatch(name):
-        if WAN_GOSSIP.intersection(hello.protocols):
-            return TrafficType("wan gossip", found[1])
-        is_rpc = any(protocol.startswith(RPC) for protocol in hello.protocols)
-        return TrafficType("server rpc" if is_rpc else "server", found[1])
+    for kind, pattern in PATTERNS:
+        if found := pattern.fullmatch(name):
+            return TrafficType(_classify_server(hello) if kind == "server" else kind, **found.groupdict(""))
     return TrafficType("other", name=name)
+
+
+def _classify_server(hello: Hello) -> Kind:
+    if WAN_GOSSIP.intersection(hello.protocols):
+        return "wan gossip"
+    return "server rpc" if any(protocol.startswith(RPC) for protocol in hello.protocols) else "server"

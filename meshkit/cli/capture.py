@@ -30,6 +30,8 @@ class CaptureOptions:
             autocompletion=completion.datacenters,
         ),
     ] = ""
+    gateway: Annotated[bool, typer.Option("--gateway", help="Capture at the mesh gateways (default).")] = False
+    pod: Annotated[str, typer.Option("--pod", metavar="POD", help="Gateway pod to capture at (default: all).")] = ""
     ports: Annotated[
         list[int],
         typer.Option(
@@ -46,6 +48,9 @@ class CaptureOptions:
     duration: Annotated[
         str, typer.Option("--for", metavar="TIME", help="Duration of the capture, such as 30s (default: until Ctrl-C).")
     ] = ""
+    count: Annotated[
+        int | None, typer.Option(min=1, metavar="N", help="Number of packets after which the capture ends.")
+    ] = None
     write: Annotated[
         Path | None,
         typer.Option("--write", "-w", metavar="FILE", help="pcap file to write, with headers and TLS hellos only."),
@@ -89,24 +94,25 @@ def capture(
       meshkit capture --read aks.pcap --connections
     """
     _check(options)
+    from meshkit.capture.session import CaptureSession
     from meshkit.cli import capturing
     from meshkit.config import duration
     from meshkit.federation.capture.capture_target import find_capture_target
     from meshkit.federation.probing.targets import find_datacenter
 
-    if options.read:
-        from meshkit.capture.pcap_reader import read_file
-
-        capturing.show(read_file(options.read, options.sni, options.ports), output, connections=connections)
-        return
     for_s = duration.parse_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
-    writer = CaptureWriter(options.write, force=options.force) if options.write else None
+    writer = CaptureWriter(options.write, force=options.force, directions=not options.read) if options.write else None
     if writer:
         writer.check()
-    with federation.open() as opened:
-        dc = find_datacenter(opened, options.datacenter)
-        target = find_capture_target(opened, dc, options.ports, options.image)
-        result, failures = capturing.run(opened, target, options.sni, for_s, writer)
+    count = options.count or 0
+    if options.read:
+        result, failures = capturing.read(options.read, options.sni, options.ports, writer, count)
+    else:
+        with federation.open() as opened:
+            dc = find_datacenter(opened, options.datacenter)
+            target = find_capture_target(opened, dc, options.ports, options.image, options.pod)
+            session = CaptureSession(dc.name, options.sni, target.ports, writer, count)
+            result, failures = capturing.run(opened, target, session, for_s, writer)
     capturing.show(result, output, connections=connections)
     capturing.fail(failures)
 
@@ -122,7 +128,9 @@ def _check(options: CaptureOptions) -> None:
         "DATACENTER": options.datacenter,
         "--image": options.image,
         "--for": options.duration,
-        "--write": options.write,
+        "--pod": options.pod,
     }
     if refused := [name for name, value in live.items() if value]:
         raise UsageError(f"--read can't be combined with {refused[0]}", hint=f"remove {refused[0]}")
+    if options.write and options.write.exists() and options.read.exists() and options.write.samefile(options.read):
+        raise UsageError("--write would overwrite the file of --read", hint="choose another file: -w FILE")

@@ -5,13 +5,15 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
+from pathlib import Path
 from typing import Any, Self
 
 import typer
 
+from meshkit.capture.pcap_reader import read_file
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.capture.session import CaptureSession, Result
-from meshkit.cli import console
+from meshkit.cli import console, streams
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.events import Observer, Progress, ignore
 from meshkit.federation.capture.capture_target import CaptureTarget
@@ -23,14 +25,19 @@ Outcome = tuple[Result, Sequence[MeshkitError]]
 """The result of a capture, and errors from pods and from the pcap file."""
 
 
+def read(path: Path, sni: str, ports: Sequence[int], writer: CaptureWriter | None, count: int) -> Outcome:
+    """Analyze a capture file."""
+    with writer or nullcontext():
+        return read_file(path, sni, ports, writer, count), _close(writer)
+
+
 def run(
-    context: Context, target: CaptureTarget, sni: str, for_s: float | None, writer: CaptureWriter | None
+    context: Context, target: CaptureTarget, session: CaptureSession, for_s: float | None, writer: CaptureWriter | None
 ) -> Outcome:
     """Capture packets for ``for_s`` seconds (default: until Ctrl-C)."""
-    name = target.datacenter.name
-    capture = Capture(context, target, CaptureSession(name, sni, target.ports, writer))
+    capture = Capture(context, target, session)
     with writer or nullcontext():
-        with View(context.observe, name) as view:
+        with View(context.observe, target.datacenter.name) as view:
             result = capture.run(for_s, view)
         return result, (*capture.failures, *(() if capture.failures else _close(writer)))
 
@@ -100,7 +107,7 @@ class View:
 
         shown = view(result, lasted_s)
         if self._screen is None:
-            terminal = Console(stderr=True, no_color=console.settings.no_color, highlight=False)
+            terminal = Console(file=streams.unfiltered(sys.stderr), no_color=console.settings.no_color, highlight=False)
             self._screen = Live(shown, console=terminal, transient=True, auto_refresh=False)
             self._screen.start()
         self._screen.update(shown, refresh=True)

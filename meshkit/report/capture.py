@@ -64,6 +64,8 @@ def remarks(result: Result) -> Iterator[str]:
     yield f"{count(result.packets, 'packet')} in {duration}, {result.lost:,} lost"
     if result.lost:
         yield "! the capture was too slow and lost packets, so gaps in connections may not be network problems"
+    if result.copies:
+        yield f"ignored {count(result.copies, 'packet')} that had already appeared on another interface"
     if result.skipped:
         reasons = ", ".join(f"{number:,} {reason}" for reason, number in sorted(result.skipped.items()))
         yield f"! can't analyze {count(sum(result.skipped.values()), 'packet')}: {reasons}"
@@ -163,6 +165,8 @@ def as_json(result: Result) -> dict[str, Any]:
         "packets": result.packets,
         "bytes": result.bytes,
         "lost": result.lost,
+        "losses": result.losses._asdict(),
+        "copies": result.copies,
         "skipped": dict(sorted(result.skipped.items())),
         "notes": list(result.notes),
         "destinations": [_destination(where, totals) for where, totals in result.destinations.items()],
@@ -202,6 +206,7 @@ def _connection(connection: Connection, now_ns: int) -> dict[str, Any]:
         "reset_by": connection.reset_by,
         "sni": hello.server_name if hello else None,
         "alpn": list(hello.protocols) if hello else None,
+        "tls_versions": list(hello.versions) if hello else None,
         "rtt_to_client": _seconds(connection.to_client_ns),
         "rtt_to_server": _seconds(connection.to_server_ns),
         "client": _side(connection.client),
@@ -210,7 +215,7 @@ def _connection(connection: Connection, now_ns: int) -> dict[str, Any]:
 
 
 def _traffic_type(found: TrafficType) -> dict[str, str]:
-    parts = {name: getattr(found, name) for name in ("datacenter", "service", "subset")}
+    parts = {name: getattr(found, name) for name in ("datacenter", "service", "namespace", "partition", "subset")}
     return {"destination": found.label, "kind": found.kind} | {name: part for name, part in parts.items() if part}
 
 

@@ -11,11 +11,13 @@ from meshkit.capture.client_hello import Hello, parse
 
 
 def test_parse_returns_names() -> None:
-    assert parse(record(hello(BACKEND, ("consul/rpc-multi", "h2")))) == Hello(BACKEND, ("consul/rpc-multi", "h2"))
+    assert parse(record(hello(BACKEND, ("consul/rpc-multi", "h2")))) == Hello(
+        BACKEND, ("consul/rpc-multi", "h2"), versions=("TLS 1.2",)
+    )
 
 
 def test_server_name_is_empty_without_sni() -> None:
-    assert parse(record(hello(""))) == Hello()
+    assert parse(record(hello(""))) == Hello(versions=("TLS 1.2",))
 
 
 def test_names_are_found_in_first_segment() -> None:

@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import gzip
 import struct
-from contextlib import suppress
+from io import BufferedReader, BytesIO
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from scapy.layers.inet import IP
+from scapy.layers.inet import IP, TCP
+from scapy.layers.inet6 import IPv6, IPv6ExtHdrHopByHop
 from scapy.layers.l2 import CookedLinux, CookedLinuxV2, Ether
 from scapy.utils import PcapNgWriter, PcapWriter
 
-from capture.traffic import BACKEND, tls
-from meshkit.capture.pcap_reader import read_file
+from capture import files
+from capture.traffic import BACKEND, Wire, extension, hello, record, tls
+from fuzz.mutation import mutate
+from fuzz.targets import capture_file
+from meshkit.capture.client_hello import Hello
+from meshkit.capture.pcap_reader import read_file, read_stream
+from meshkit.capture.session import CaptureSession, Result
 from meshkit.errors import MeshkitError, UsageError
 
 WIRE = tls(protocols=("h2",))
@@ -111,14 +118,65 @@ def test_packets_without_ip_are_counted(tmp_path: Path) -> None:
     assert read_file(path).skipped == {"not IP": 1}
 
 
-@given(data=st.data())
-@pytest.mark.parametrize("writer", [PcapWriter, PcapNgWriter])
-def test_damaged_file_is_read_or_meshkit_error(tmp_path: Path, data: st.DataObject, writer: Any) -> None:
-    path = tmp_path / "x.pcap"
-    write(path, writer=writer, **({"sync": True} if writer is PcapWriter else {}))
-    content = bytearray(path.read_bytes())
-    for _ in range(data.draw(st.integers(1, 6))):
-        content[data.draw(st.integers(0, len(content) - 1))] = data.draw(st.integers(0, 255))
-    path.write_bytes(content[: data.draw(st.integers(1, len(content)))])
-    with suppress(MeshkitError):
-        assert read_file(path).packets >= 0
+def read(content: bytes) -> Result:
+    return read_stream(BufferedReader(BytesIO(content)), "file", CaptureSession("file"))
+
+
+@pytest.mark.parametrize("content", files.FILES.values(), ids=files.FILES)
+def test_all_formats_give_the_same_connection(content: bytes) -> None:
+    result = read(content)
+    (found,) = result.connections
+    assert found.hello == Hello(BACKEND, ("h2",), versions=("TLS 1.3",))
+    assert (found.client.retransmissions, found.server.retransmissions, found.server.bytes) == (0, 1, 6)
+    assert found.to_server_ns == pytest.approx(70_000_000, abs=2000)
+    assert (result.packets, result.copies, result.notes) == (len(files.V4), 0, ())
+
+
+def test_name_in_second_segment_is_selected(tmp_path: Path) -> None:
+    wire = Wire().handshake().say(80, record(hello(first=extension(51, bytes(1500)))))
+    (tmp_path / "x").write_bytes(files.pcap(101, [(packet.time_ns, packet.data) for packet in wire.close(90).packets]))
+    assert read_file(tmp_path / "x", "backend.*", count=5).packets == 5
+
+
+def test_ipv6_extension_headers_are_skipped() -> None:
+    packet = IPv6(src="fd00::1", dst="fd00::2") / IPv6ExtHdrHopByHop() / TCP(options=[("NOP", None), ("MSS", 1300)])
+    assert read(files.pcap(101, [(0, bytes(packet))])).connections[0].client.mss == 1300
+
+
+@given(st.integers(24, len(files.FILES["Ethernet"]) - 1))
+def test_cut_file_keeps_whole_packets(size: int) -> None:
+    ends = [len(files.pcap(1, files.ETHERNET[:number])) for number in range(len(files.ETHERNET))]
+    result = read(files.FILES["Ethernet"][:size])
+    assert (result.packets, bool(result.notes)) == (sum(end <= size for end in ends) - 1, size not in ends)
+
+
+def test_drops_in_pcapng_are_lost_packets() -> None:
+    statistics = b"".join(files.block(5, struct.pack("<I8xHHQ", 1, 5, 8, total)) for total in (2, 7))
+    assert read(files.section(1, files.ETHERNET) + statistics).lost == 7
+
+
+def test_unsupported_interface_does_not_hide_others() -> None:
+    result = read(files.section(105, [(0, b"wifi")]) + files.FILES["sections"])
+    assert (len(result.connections), result.skipped) == (1, {"not IP": 1})
+    assert "link type 105" in result.notes[0]
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (files.pcap(1, []) + struct.pack("<8xII", 1 << 31, 1 << 31), "the limit is 16 MiB"),
+        (gzip.compress(files.section(1, []) + files.block(99, bytes(1 << 20)) * 50, mtime=0), "limit of 200 times"),
+        (files.section(1, []) + files.block(6, struct.pack("<I16x", 9)), "unknown interface 9"),
+        (files.section(1, [(1 << 70, b"")]), "time is out of range"),
+    ],
+    ids=["record", "expansion", "interface", "time"],
+)
+def test_error_names_damage_or_limit(content: bytes, message: str) -> None:
+    with pytest.raises(MeshkitError, match=message):
+        read(content)
+
+
+def test_damaged_file_is_read_or_meshkit_error() -> None:
+    chance = Random(1)
+    for _ in range(500):
+        capture_file.read(mutate(chance, capture_file.SEEDS, capture_file.WORDS))

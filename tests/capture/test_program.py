@@ -83,14 +83,14 @@ def test_packets_are_truncated_and_counted() -> None:
     assert [packet[:3] for packet in packets] == [packet[:3] for packet in connection.packets]
     assert packets[3].data == connection.packets[3].data
     assert not any(CANARY in packet.data for packet in packets)
-    assert (first, last) == ({"lost": 7}, {"lost": 7, "ended": True})
+    assert (first, last) == ({"lost": 7, "buffer": 0}, {"lost": 7, "buffer": 0, "ended": True})
 
 
 def test_closed_stdin_ends_program() -> None:
     run = Running([])
     os.close(run.stdin)
     assert run.has_ended()
-    assert run.records() == [{"lost": 7}]
+    assert run.records() == [{"lost": 7, "buffer": 0}]
 
 
 def test_closed_stdout_ends_program(monkeypatch: pytest.MonkeyPatch) -> None:

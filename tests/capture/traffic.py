@@ -29,9 +29,10 @@ def hello(
     protocols: Sequence[str] = (),
     *,
     padding: int = 0,
+    first: bytes = b"",
 ) -> bytes:
-    """Create a ClientHello with its header and a GREASE extension."""
-    extensions = extension(GREASE, b"")
+    """Create a ClientHello with its header and a GREASE extension. ``first`` are more extensions."""
+    extensions = first + extension(GREASE, b"")
     if name:
         entry = b"\0" + struct.pack("!H", len(name)) + name.encode()
         extensions += extension(0, struct.pack("!H", len(entry)) + entry)

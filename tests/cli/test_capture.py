@@ -121,6 +121,19 @@ def test_read_needs_no_federation_and_shows_no_payload(meshkit: Meshkit, tmp_pat
     assert CANARY.decode() not in meshkit("capture", "--read", str(file), "-o", "json").out
 
 
+def test_count_ends_capture_at_one_pod(meshkit: Meshkit, mesh: FakeFederation) -> None:
+    result = meshkit("capture", "aks", "--gateway", "--pod", POD, "--count", "4", "-o", "json")
+    assert (result.code, json.loads(result.out)["packets"]) == (0, 4)
+    assert mesh.clusters["aks"].captures.stopped == [POD]
+
+
+def test_copy_of_a_file_has_no_payload(meshkit: Meshkit, tmp_path: Path) -> None:
+    file, copy = saved_file(tmp_path / "x.pcap"), tmp_path / "y.pcap"
+    assert meshkit("capture", "--read", str(file), "--sni", "backend.*", "-w", str(copy)).code == 0
+    assert CANARY not in copy.read_bytes()
+    assert read_file(copy).connections[0].client == read_file(file).connections[0].client
+
+
 def test_file_without_match_has_empty_result(meshkit: Meshkit, tmp_path: Path) -> None:
     result = meshkit("capture", "-r", str(saved_file(tmp_path / "x.pcap")), "--sni", "nobody.*", "-o", "json")
     assert (result.code, json.loads(result.out)["destinations"]) == (0, [])
@@ -140,7 +153,8 @@ WRONG: dict[str, tuple[str, str]] = {
     ),
     "a file that is there": ("capture aks -w {file}", "already exists"),
     "a folder that is not there": ("capture aks -w {folder}/no/x.pcap", "can't write"),
-    "a copy of a file": ("capture --read {file} -w {folder}/y.pcap", "--read can't be combined with --write"),
+    "a copy over the file": ("capture --read {file} -w {file} --force", "--write would overwrite"),
+    "an unknown pod": ("capture aks --pod web-0", "no running gateway pod is named web-0"),
     "a file that is not there": ("capture --read {folder}/none.pcap", "can't read"),
     "what is no capture": ("capture --read {folder}/text", "is not a capture file"),
     "an empty file": ("capture --read {folder}/empty", "is empty"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capture.traffic import TRUST, Wire, tls
 from meshkit.capture.packet import Packet
-from meshkit.capture.session import CaptureSession, Result
+from meshkit.capture.session import CaptureSession, Losses, Result
 
 NAMES = {"10.0.0.1": "consul-mesh-gateway-0", "10.0.0.2": "gateway of eks"}
 HOSTILE = "evil\x1b[31m\nname.example"
@@ -32,4 +32,4 @@ def result(*, lost: int = 0, more: tuple[Wire, ...] = ()) -> Result:
         for packet in wire.packets:
             session.take(packet, "consul-mesh-gateway-0")
     session.table.add(Packet(session.table.last_ns, None, 60, b"\0" * 40))
-    return session.result(lost, ("the connection to another pod is lost",), NAMES)
+    return session.result(Losses(lost), ("the connection to another pod is lost",), NAMES)

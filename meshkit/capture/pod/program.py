@@ -86,7 +86,7 @@ class Pump:
                 self._waiting += wire.pack_packet(packet, count_kept_bytes(packet.data))
 
     def _report(self, ring: Ring, **more: bool) -> bytes:
-        return wire.pack_message(lost=ring.count_dropped() + self._dropped, **more)
+        return wire.pack_message(lost=ring.count_dropped() + self._dropped, buffer=self._dropped, **more)
 
     def _write(self, timeout_s: float) -> None:
         """Write until the buffer is empty, or until the reader reads nothing for ``timeout_s``."""

@@ -31,8 +31,8 @@ def pack_packet(packet: Packet, kept: int) -> bytes:
 def pack_message(**content: Any) -> bytes:
     """Create a record with a message.
 
-    ``lost`` is the number of dropped packets so far. ``error`` is the reason why the capture failed. ``ended`` marks
-    the last message.
+    ``lost`` is the number of dropped packets so far, and ``buffer`` is the part that the program dropped itself.
+    ``error`` is the reason why the capture failed. ``ended`` marks the last message.
     """
     data = json.dumps(content).encode()
     return HEAD.pack(MESSAGE, len(data), 0, 0) + data

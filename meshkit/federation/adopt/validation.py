@@ -64,7 +64,8 @@ def _check_release(one: Installation, own_id: str) -> Iterator[MeshkitError]:
     if one.marker and one.marker.federation_id != own_id:
         yield MeshkitError(
             f"Consul already belongs to federation {one.marker.federation}",
-            hint=f"add clusters to that federation: meshkit federate CONTEXT --federation {one.marker.federation}",
+            hint="add clusters to that federation: "
+            f"meshkit federate CONTEXT --federation {shlex.quote(one.marker.federation)}",
             scope=where,
         )
     if one.chart is None:

@@ -41,13 +41,17 @@ class CaptureTarget:
 
 
 def find_capture_target(
-    context: Context, dc: Datacenter, ports: Collection[int] = (), image: str = ""
+    context: Context, dc: Datacenter, ports: Collection[int] = (), image: str = "", pod: str = ""
 ) -> CaptureTarget:
-    """Return the pods and ports for a capture at all running gateways. Raise MeshkitError if no gateway is running."""
+    """Return the pods and ports for a capture at ``pod`` or all gateways. Raise MeshkitError if none is running."""
     kube = context.kube[dc.name]
     if len(ports) > MAX_PORTS:
         raise UsageError(f"too many ports: {len(ports)}", hint=f"use --port at most {MAX_PORTS} times")
-    pods = _find_gateways(kube, dc)
+    running = _find_gateways(kube, dc)
+    pods = [each for each in running if pod in ("", _get_name(each))]
+    if not pods:
+        hint = f"use one of: {', '.join(map(_get_name, running))}"
+        raise UsageError(f"--pod: no running gateway pod is named {pod}", hint=hint, scope=dc.name)
     listening = {_get_listening_port(kube, dc, pods[0])} | {
         other.gateway_port for other in context.federation.datacenters
     }

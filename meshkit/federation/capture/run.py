@@ -14,7 +14,7 @@ from meshkit.backends.base import Execution, Kube
 from meshkit.capture import bundle
 from meshkit.capture.packet import Packet
 from meshkit.capture.pod import wire
-from meshkit.capture.session import CaptureSession, Result
+from meshkit.capture.session import NO_LOSSES, CaptureSession, Losses, Result
 from meshkit.errors import MeshkitError
 from meshkit.events import Finished, Started
 from meshkit.federation.capture import container
@@ -62,8 +62,8 @@ class Capture:
     def result(self) -> Result:
         """Return the result of the capture up to now."""
         with self._lock:
-            lost = sum(tap.lost for tap in self._taps)
-            return self.session.result(lost, [error.message for error in self.failures], self.place.names)
+            losses = Losses(*map(sum, zip(*(tap.losses for tap in self._taps), strict=True)))
+            return self.session.result(losses, [error.message for error in self.failures], self.place.names)
 
     def _start(self) -> list[Tap]:
         """Start a container in each pod at the same time."""
@@ -89,10 +89,12 @@ class Capture:
                 self.failures.append(error)
 
     def _take(self, packet: Packet, pod: str) -> None:
-        """Store a packet. If the file can't be written, stop all captures."""
+        """Store a packet. If the capture is full or the file can't be written, stop all captures."""
         try:
             with self._lock:
                 self.session.take(packet, pod)
+                if self.session.is_full:
+                    self._stop.set()
         except MeshkitError as error:
             self.failures.append(error)
             self._stop.set()
@@ -116,7 +118,7 @@ class Capture:
 class Tap:
     """The capture in one pod.
 
-    ``running`` is set when the capture starts. Set ``stop`` to end the capture. ``lost`` counts dropped packets.
+    ``running`` is set when the capture starts. Set ``stop`` to end the capture. ``losses`` are dropped packets.
     """
 
     kube: Kube
@@ -125,7 +127,7 @@ class Tap:
     container: str
     stop: threading.Event
     running: threading.Event = field(default_factory=threading.Event)
-    lost: int = 0
+    losses: Losses = NO_LOSSES
 
     def run(self, ports: frozenset[int], longest_s: float, take: Callable[[Packet, str], None]) -> None:
         """Capture packets and pass them to ``take``. Raise MeshkitError if the capture program ends too early."""
@@ -183,5 +185,6 @@ class Tap:
                 f"pod {self.pod} can't capture packets: {message['error']}", hint=hint, scope=self.kube.context
             )
         self.running.set()
-        self.lost = message["lost"]
+        buffer = message.get("buffer", 0)
+        self.losses = Losses(message["lost"] - buffer, buffer)
         return "ended" in message

@@ -1,0 +1,213 @@
+"""Read the frames of a pcap or pcapng file as a stream. The file may be compressed with gzip.
+
+See draft-ietf-opsawg-pcap and draft-ietf-opsawg-pcapng. scapy's reader doesn't support several sections.
+"""
+
+from __future__ import annotations
+
+import gzip
+import struct
+import zlib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from io import BufferedReader
+from typing import NamedTuple
+
+NANOSECONDS = 1_000_000_000
+MAX_BLOCK, MAX_INTERFACES = 16 << 20, 65_536
+MAX_EXPANSION, FREE_BYTES, MIN_READ = 200, 32 << 20, 256
+"""Limits for gzip: beyond FREE_BYTES, data may expand MAX_EXPANSION times. Each read counts as MIN_READ or more."""
+
+MAX_TIME_NS = NANOSECONDS << 33
+"""A time in the year 2242. Later times don't occur in intact files."""
+
+PCAP_FORMATS = {0xA1B2C3D4: (1000, 16), 0xA1B23C4D: (1, 16), 0xA1B2CD34: (1000, 24)}
+"""For each magic number, the nanoseconds in a unit of time, and the size of a packet's header."""
+
+GZIP, SECTION = b"\x1f\x8b", b"\n\r\r\n"
+BYTE_ORDERS = {b"\x1a\x2b\x3c\x4d": ">", b"\x4d\x3c\x2b\x1a": "<"}
+INTERFACE, OLD_PACKET, SIMPLE_PACKET, STATISTICS, PACKET = 1, 2, 3, 5, 6
+NAME, RESOLUTION, OFFSET, FLAGS, INTERFACE_DROPS, SYSTEM_DROPS = 2, 9, 14, 2, 5, 7
+DIRECTIONS = {1: False, 2: True}
+
+
+class UnknownFormatError(Exception):
+    """The file doesn't start like a capture file."""
+
+
+class DamagedError(Exception):
+    """The rest of the file can't be read. The message is the reason."""
+
+
+class ExpansionError(Exception):
+    """The compressed data expands more than MAX_EXPANSION times."""
+
+
+class Frame(NamedTuple):
+    """A packet with its link-layer header. ``size`` is its original length."""
+
+    link: int
+    interface: bytes | int
+    time_ns: int
+    outgoing: bool | None
+    size: int
+    data: bytes
+
+
+@dataclass
+class _Interface:
+    link: int
+    name: bytes | int
+    snap_length: int
+    ticks_per_s: int
+    offset_s: int
+    dropped: int = 0
+
+
+class _CountedFile:
+    def __init__(self, file: BufferedReader) -> None:
+        self.seek, self._read, self.count = file.seek, file.read, 0
+
+    def read(self, size: int = -1) -> bytes:
+        data = self._read(size)
+        self.count += len(data)
+        return data
+
+
+class CaptureFile:
+    """A capture file. ``dropped`` counts the packets that the capturing program reported as lost."""
+
+    def __init__(self, file: BufferedReader) -> None:
+        self._compressed = _CountedFile(file) if file.peek(2).startswith(GZIP) else None
+        self._file = gzip.GzipFile(fileobj=self._compressed, mode="rb") if self._compressed else file
+        self._expanded = 0
+        self._order = "<"
+        self._interfaces: list[_Interface] = []
+        self._time_ns = 0
+        self.dropped = 0
+
+    def read_frames(self) -> Iterator[Frame]:
+        """Yield all frames. Raise EOFError if the file ends in the middle of one, or one of this module's errors."""
+        try:
+            magic = self._read(4)
+            frames = self._open_pcapng() if magic == SECTION else self._open_pcap(magic)
+        except (EOFError, DamagedError) as error:
+            raise UnknownFormatError from error
+        try:
+            yield from frames
+        except struct.error as error:
+            raise DamagedError("a block is too short") from error
+
+    def _read(self, size: int, *, may_end: bool = False) -> bytes:
+        if size > MAX_BLOCK:
+            raise DamagedError(f"a record has {size:,} bytes, but the limit is {MAX_BLOCK >> 20} MiB")
+        try:
+            data = self._file.read(size)
+        except (gzip.BadGzipFile, zlib.error) as error:
+            raise DamagedError("the compressed data is invalid") from error
+        if self._compressed:
+            self._expanded += max(len(data), MIN_READ)
+            if self._expanded > FREE_BYTES + MAX_EXPANSION * self._compressed.count:
+                raise ExpansionError
+        if len(data) < size and (data or not may_end):
+            raise EOFError
+        return data
+
+    def _open_pcap(self, magic: bytes) -> Iterator[Frame]:
+        for order in "<>":
+            if found := PCAP_FORMATS.get(struct.unpack(f"{order}I", magic)[0]):
+                (link,) = struct.unpack(f"{order}16xI", self._read(20))
+                return self._read_records(order, link & 0xFFFF, *found)  # the other bits describe checksums
+        raise UnknownFormatError
+
+    def _read_records(self, order: str, link: int, unit_ns: int, head_size: int) -> Iterator[Frame]:
+        unpack = struct.Struct(f"{order}IIII").unpack_from
+        while head := self._read(head_size, may_end=True):
+            seconds, fraction, captured, size = unpack(head)
+            yield Frame(link, 0, seconds * NANOSECONDS + fraction * unit_ns, None, size, self._read(captured))
+
+    def _open_pcapng(self) -> Iterator[Frame]:
+        self._read_section(self._read(4))
+        return self._read_blocks()
+
+    def _read_blocks(self) -> Iterator[Frame]:
+        while head := self._read(8, may_end=True):
+            if head.startswith(SECTION):
+                self._read_section(head[4:])
+                continue
+            (kind,), body = self._unpack("I", head), self._read_body(head[4:], 8)
+            if kind in (PACKET, OLD_PACKET):
+                yield self._parse_packet("IIIII" if kind == PACKET else "H2xIIII", body)
+            elif kind == SIMPLE_PACKET:
+                (size,), on = self._unpack("I", body), self._get_interface(0)
+                yield Frame(on.link, on.name, self._time_ns, None, size, body[4:][: min(size, on.snap_length or size)])
+            elif kind == INTERFACE:
+                self._add_interface(body)
+            elif kind == STATISTICS:
+                self._count_drops(body)
+
+    def _read_section(self, length: bytes) -> None:
+        """Start a section, which has its own byte order and interfaces."""
+        self._order, self._interfaces = BYTE_ORDERS.get(self._read(4), ""), []
+        if not self._order:
+            raise DamagedError("a section has no byte order")
+        self._read_body(length, 12)
+
+    def _read_body(self, length: bytes, done: int) -> bytes:
+        """Return the rest of a block after ``done`` bytes, without the length that ends it."""
+        (size,) = self._unpack("I", length)
+        if size < done + 4:
+            raise DamagedError("a block is too short")
+        body = self._read(size + -size % 4 - done)
+        if self._unpack("I", body[-4:])[0] not in (size, size + -size % 4):
+            raise DamagedError("a block has two different lengths")
+        return body[:-4]
+
+    def _add_interface(self, body: bytes) -> None:
+        if len(self._interfaces) >= MAX_INTERFACES:
+            raise DamagedError(f"a section has more than the limit of {MAX_INTERFACES:,} interfaces")
+        (link, snap_length), options = self._unpack("H2xI", body), self._parse_options(body, 8)
+        resolution = (options.get(RESOLUTION) or b"\6")[0]
+        ticks_per_s = 2 ** (resolution & 0x7F) if resolution & 0x80 else 10**resolution
+        (offset_s,) = self._unpack("q", options.get(OFFSET, bytes(8)))
+        name = options.get(NAME, b"")[:64]
+        is_unique = name and all(name != other.name for other in self._interfaces[:64])  # merged files repeat names
+        self._interfaces.append(
+            _Interface(link, name if is_unique else len(self._interfaces), snap_length, ticks_per_s, offset_s)
+        )
+
+    def _get_interface(self, number: int) -> _Interface:
+        if number >= len(self._interfaces):
+            raise DamagedError(f"a block refers to the unknown interface {number}")
+        return self._interfaces[number]
+
+    def _parse_packet(self, layout: str, body: bytes) -> Frame:
+        number, high, low, captured, size = self._unpack(layout, body)
+        on, end = self._get_interface(number), 20 + captured
+        if end > len(body):
+            raise DamagedError("a packet is longer than its block")
+        self._time_ns = (high << 32 | low) * NANOSECONDS // on.ticks_per_s + on.offset_s * NANOSECONDS
+        if not 0 <= self._time_ns < MAX_TIME_NS:
+            raise DamagedError("a packet's time is out of range")
+        (flags,) = self._unpack("I", self._parse_options(body, end + -end % 4).get(FLAGS, bytes(4)))
+        return Frame(on.link, on.name, self._time_ns, DIRECTIONS.get(flags & 3), size, body[20:end])
+
+    def _count_drops(self, body: bytes) -> None:
+        """Add an interface's dropped packets. Each block of statistics contains the total since the start."""
+        on, options = self._get_interface(self._unpack("I", body)[0]), self._parse_options(body, 12)
+        total = sum(self._unpack("Q", options[code])[0] for code in (INTERFACE_DROPS, SYSTEM_DROPS) if code in options)
+        self.dropped += max(0, total - on.dropped)
+        on.dropped = max(total, on.dropped)
+
+    def _parse_options(self, body: bytes, place: int) -> dict[int, bytes]:
+        options = {}
+        while place + 4 <= len(body):
+            code, size = self._unpack("HH", body, place)
+            if not code:
+                break
+            options[code] = body[place + 4 : place + 4 + size]
+            place += 4 + size + -size % 4
+        return options
+
+    def _unpack(self, layout: str, data: bytes, place: int = 0) -> tuple[int, ...]:
+        return struct.unpack_from(self._order + layout, data, place)

@@ -1,0 +1,23 @@
+"""Read capture files, and show their results."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from io import BufferedReader, BytesIO
+
+from capture.files import FILES
+from meshkit.capture.pcap_reader import read_stream
+from meshkit.capture.session import CaptureSession
+from meshkit.errors import MeshkitError
+from meshkit.report import capture as report
+
+SEEDS = list(FILES.values())
+WORDS = [b"\n\r\r\n", b"\x81\0", b"\x86\xdd", b"\x65\x58", b"\x2c", b"\2\0\0\0", b"\3\0\0\0", b"\5\0\0\0", b"\x16\3\1"]
+
+
+def read(data: bytes) -> None:
+    with suppress(MeshkitError):
+        result = read_stream(BufferedReader(BytesIO(data)), "file", CaptureSession("file"))
+        json.dumps(report.as_json(result), allow_nan=False)
+        assert [*report.as_tables(result, connections=True), *report.remarks(result)]
