@@ -7,6 +7,7 @@ import shlex
 import pytest
 
 from fakes.consul import FakeConsul
+from fakes.installations import CHART, Made, install, values
 from meshkit.backends.base import Ref
 from meshkit.consul import pod_webhook
 from meshkit.consul.names import PROBE
@@ -69,6 +70,19 @@ def test_unfinished_primary_of_working_secondary_never_suggests_destroy(meshkit,
     left, again = get_notes(meshkit("federate"))
     assert left.startswith("left in aks: ")
     assert again == "to continue, run the command again"
+
+
+def test_failed_adoption_never_suggests_removal(meshkit, world):
+    theirs = Made()
+    for name in ("aks", "eks"):
+        install(world.clusters[name], world.wan.helms[name], theirs, values(name), with_key=name == "aks")
+        world.wan.helms[name].repository["1.9.11"] = CHART
+        world.wan.helms[name].fails_with = "denied"
+    world.clock.sleep(60)
+    for arguments in (("--adopt", "aks", "eks", "--yes"), ()):
+        result = meshkit("federate", *arguments)
+        assert "denied" in result.err
+        assert "destroy" not in result.err
 
 
 def test_failed_preflight_has_no_notes(meshkit, world, monkeypatch):

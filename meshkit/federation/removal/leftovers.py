@@ -10,12 +10,21 @@ from functools import partial
 from typing import TypeVar
 
 from meshkit.backends.base import Ref
-from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, INJECTOR, PROBE, PROBE_RELEASE, SCHEDULE_RELEASE
+from meshkit.consul.names import (
+    CONSUL_RELEASE,
+    GATEWAY_SERVICE,
+    INJECTOR,
+    PROBE,
+    PROBE_RELEASE,
+    SCHEDULE_RELEASE,
+    SERVERS,
+)
 from meshkit.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.events import Note
 from meshkit.federation.concurrent_calls import call_all
 from meshkit.federation.context import Context
 from meshkit.federation.install import workloads
+from meshkit.federation.install.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.preflight import cluster_facts
 from meshkit.federation.removal import teardown
 from meshkit.federation.removal.uninstall import WEBHOOKS
@@ -38,7 +47,7 @@ T = TypeVar("T")
 def report_installation(context: Context) -> Iterator[None]:
     """Add notes to an error of ``federate``: what the clusters contain, and the command that removes it.
 
-    Never suggest removing a datacenter that was complete before this run.
+    Never suggest removing a datacenter that was complete before this run, or that meshkit has adopted.
     """
     before = context.state.identity()
     members = {dc.name for dc in before.federation.datacenters} if before else set()
@@ -52,7 +61,8 @@ def report_installation(context: Context) -> Iterator[None]:
     except MeshkitError as error:
 
         def is_unfinished(dc: Datacenter) -> bool:
-            return dc.name not in members or not workloads.has_object(context, dc, "Deployment", PROBE)
+            is_complete = dc.name in members and workloads.has_object(context, dc, "Deployment", PROBE)
+            return not is_complete and not _is_adopted(context, dc)
 
         found = _read_all(is_unfinished, _get_members(context), error)
         unfinished = [dc for dc in _get_members(context) if found.get(dc.name, dc.name not in members)]
@@ -82,6 +92,16 @@ def _get_members(context: Context) -> list[Datacenter]:
     identity = context.state.identity()
     saved = {dc.name for dc in identity.federation.datacenters} if identity else set()
     return [dc for dc in context.federation.datacenters if dc.name in saved]
+
+
+def _is_adopted(context: Context, dc: Datacenter) -> bool:
+    """Return whether the servers are older than the federation's marker, which meshkit creates before it installs."""
+    kube = context.kube[dc.name]
+    servers = kube.get(Ref("StatefulSet", SERVERS, dc.namespace))
+    marker = kube.get(Ref("ConfigMap", FEDERATION_CONFIGMAP, dc.namespace))
+    if servers is None or marker is None:
+        return servers is not None
+    return bool(servers["metadata"]["creationTimestamp"] < marker["metadata"]["creationTimestamp"])
 
 
 def _format_removal(context: Context, datacenters: Sequence[Datacenter]) -> str:
