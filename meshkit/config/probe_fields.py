@@ -7,18 +7,20 @@ contain these values.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import MISSING, fields
-from functools import cache
+from functools import cache, partial
 from ipaddress import ip_address
 from typing import Annotated, Any, get_type_hints
 
 from pydantic import AfterValidator, BeforeValidator, Field, create_model
 
+from meshkit.config.probe_secrets import is_expected_secret, is_sent_secret
 from meshkit.config.schema_base import Port, SchemaModel, create_validation_error
-from meshkit.probes import mechanisms
+from meshkit.probes import host_names, mechanisms
 
 MAX_TEXT_LENGTH = 4096
+MAX_ROOTS_LENGTH = 32768
 MAX_LIST_LENGTH = 64
 MAX_NUMBER = 1 << 30
 MAX_REDIRECTS = 20
@@ -27,36 +29,18 @@ MAX_S = 60.0
 UNSHOWN = frozenset({"url", "headers", "body", "greeting", "contains", "matches", "roots"})
 """Fields whose values must not appear in errors."""
 
-_SECRET_NAME = re.compile(
-    r"authorization|cookie|passw|secret|token|credential|api[-_]?key|access[-_]?key|private|signature|session|jwt",
-    re.IGNORECASE,
-)
-_SECRET_VALUE = re.compile(r"\b(?:bearer|basic)\s+\S|-----BEGIN [A-Z ]*PRIVATE KEY", re.IGNORECASE)
-_LABEL = r"_?[A-Za-z0-9](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
+_LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
 _HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*\.?", re.ASCII)
-_CREDENTIALS = re.compile(r"\b[a-z][a-z0-9+.-]*://[^/?#\s]*@", re.IGNORECASE)
-_PARAMETER = re.compile(r"[?&;]([^=&;#]*)=")
 REFUSAL = "this looks like a secret, which probes must not contain"
 
 
-def check_secrets(value: Any) -> Any:
+def check_secrets(value: Any, is_secret: Callable[[str], bool] = is_sent_secret) -> Any:
     """Return the value. Raise a validation error if it contains a secret."""
     texts = value if isinstance(value, list) else [value]
     for text in texts:
-        if isinstance(text, str) and _is_secret(text):
+        if isinstance(text, str) and is_secret(text):
             raise create_validation_error(REFUSAL)
     return value
-
-
-def is_secret_name(name: str) -> bool:
-    """Return whether a header, parameter or key usually has a secret value."""
-    return bool(_SECRET_NAME.search(name))
-
-
-def _is_secret(text: str) -> bool:
-    header = text.partition(":")[0] if "://" not in text.partition(" ")[0] else ""
-    names = [header if len(header) < len(text) else "", *_PARAMETER.findall(text)]
-    return bool(_SECRET_VALUE.search(text) or _CREDENTIALS.search(text) or any(map(is_secret_name, names)))
 
 
 def _text_of_number(value: Any) -> Any:
@@ -65,11 +49,28 @@ def _text_of_number(value: Any) -> Any:
 
 
 def _check_host(value: str) -> str:
-    if ":" in value:
-        ip_address(value)
-    elif not _HOST.fullmatch(value):
+    """Return an IP address or a host name in ASCII."""
+    host = host_names.to_ascii(value)
+    if ":" in host:
+        ip_address(host)
+    elif not _HOST.fullmatch(host):
         raise ValueError(value)
-    return value
+    return host
+
+
+def _check_dns_name(value: str) -> str:
+    """Return a name in ASCII. Unlike a host, it can be the root or a wildcard."""
+    if value.startswith("*."):
+        return f"*.{_check_host(value[2:])}"
+    return value if value == "." else _check_host(value)
+
+
+def _create_text_type(length: int, is_secret: Callable[[str], bool]) -> Any:
+    return Annotated[
+        str,
+        Field(max_length=length, description=f"a string of at most {length} characters"),
+        AfterValidator(partial(check_secrets, is_secret=is_secret)),
+    ]
 
 
 Host = Annotated[
@@ -85,7 +86,12 @@ Texts = Annotated[
 ]
 BY_NAME: dict[str, Any] = {
     "host": Host,
-    "name": Host,
+    "name": Annotated[
+        str, AfterValidator(_check_dns_name), Field(max_length=253, description="a DNS name, without scheme or port")
+    ],
+    "contains": _create_text_type(MAX_TEXT_LENGTH, is_expected_secret),
+    "matches": _create_text_type(MAX_TEXT_LENGTH, is_expected_secret),
+    "roots": _create_text_type(MAX_ROOTS_LENGTH, is_expected_secret),
     "type": Annotated[
         str, Field(pattern=r"^[A-Z][A-Z0-9]{0,14}$", description="a record type such as A, AAAA or SRV, in uppercase")
     ],
@@ -95,8 +101,8 @@ BY_NAME: dict[str, Any] = {
     "connect_port": Port,
     "url": Annotated[
         str,
+        Field(max_length=MAX_TEXT_LENGTH, pattern=r"^(?i:https?)://\S+$", description="an http:// or https:// URL"),
         AfterValidator(check_secrets),
-        Field(max_length=MAX_TEXT_LENGTH, pattern=r"^https?://\S+$", description="an http:// or https:// URL"),
     ],
     "version": Annotated[str, BeforeValidator(_text_of_number), Field(description='a version such as "1.1" or 2')],
     "redirects": Annotated[int, Field(ge=0, le=MAX_REDIRECTS, description=f"a whole number from 0 to {MAX_REDIRECTS}")],
@@ -108,11 +114,7 @@ BY_NAME: dict[str, Any] = {
 """Types of fields by name, for all mechanisms."""
 
 BY_TYPE: dict[Any, Any] = {
-    str: Annotated[
-        str,
-        AfterValidator(check_secrets),
-        Field(max_length=MAX_TEXT_LENGTH, description=f"a string of at most {MAX_TEXT_LENGTH} characters"),
-    ],
+    str: _create_text_type(MAX_TEXT_LENGTH, is_sent_secret),
     int: Annotated[int, Field(ge=0, le=MAX_NUMBER, description=f"a whole number from 0 to {MAX_NUMBER}")],
     float: Seconds,
     bool: Annotated[bool, Field(description="true or false")],

@@ -70,6 +70,16 @@ MTU_BLACK_HOLE = "larger packets are dropped without an ICMP error"
 REFUSALS = frozenset({"refused", "reset", "closed", "denied", "prohibited", "tls_alert"})
 """Reasons that meet the expectation ``refused``."""
 
+WRONG_ANSWERS = frozenset(
+    reason
+    for reason in REASONS
+    if reason.startswith(("http_", "grpc_", "tls_")) or reason in {"denied", "reply_garbage"}
+)
+"""Reasons that prove that the target, or a proxy in front of it, is reachable."""
+
+WRONG_DNS_ANSWERS = frozenset({"name_not_found", "name_no_data", "dns_refused", "dns_failed", "dns_garbage"})
+"""The same for DNS probes. In other probes, these reasons mean that the target's address is unknown."""
+
 _ERRNO = {
     errno.ECONNREFUSED: "refused",
     errno.ECONNRESET: "reset",

@@ -30,7 +30,7 @@ def run(*, selection: Selection, pace: PaceOptions, report: ReportOptions, feder
 
     timing = request.parse_pace(pace, selection.mechanism)
     output.check_file(report.file)
-    found, state = federation.find()
+    found, state = work.find_federation(selection, federation)
     spec = request.create_spec(selection, [dc.name for dc in found.datacenters], timing, report.expect)
     with federations.connect(found, state) as opened:
         outcome = work.run_probes(opened, (spec,), timing)

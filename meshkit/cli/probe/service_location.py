@@ -15,7 +15,7 @@ FORMS = "a datacenter (aks), a service (aks/frontend), host:port or a URL"
 SOURCES = "a datacenter (aks), a service (aks/frontend), or local for this machine"
 
 _HOST_PORT = re.compile(r"(?:\[(?P<v6>[0-9a-fA-F:.]+)\]|(?P<host>[^\s:/]+)):(?P<port>\d{1,6})")
-_HOST = re.compile(r"[A-Za-z0-9_-]*[.:][A-Za-z0-9_.:-]*")
+_HOST = re.compile(r"[\w\x80-\U0010ffff-]*[.:\u3002][\w\x80-\U0010ffff.:-]*")
 """An IP address or a name with a dot. A single word is more likely a misspelled datacenter."""
 
 
@@ -44,13 +44,18 @@ def parse_destination(text: str, datacenters: Sequence[str]) -> ServiceLocation 
     """Parse the destination of a probe, or raise UsageError."""
     if text == LOCAL:
         raise UsageError("local can only be the source of a probe", hint=f"use {FORMS}")
-    if text.startswith(("http://", "https://")):
+    return parse_address(text) or _parse_location(text, datacenters, FORMS)
+
+
+def parse_address(text: str) -> Address | None:
+    """Parse a URL or a host, or return None if the text is neither."""
+    if text.lower().startswith(("http://", "https://")):
         return Address("http", {"url": text})
     if match := _HOST_PORT.fullmatch(text):
         return Address(fields={"host": match["v6"] or match["host"], "port": int(match["port"])})
     if _HOST.fullmatch(text):
         return Address(fields={"host": text})
-    return _parse_location(text, datacenters, FORMS)
+    return None
 
 
 def _parse_location(text: str, datacenters: Sequence[str], forms: str) -> ServiceLocation:

@@ -6,20 +6,38 @@ import time
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from meshkit.cli.options import ExistingFederation
+from meshkit.cli.probe.options import Selection
 from meshkit.cli.probe.request import Pace
+from meshkit.cli.probe.service_location import parse_address
 from meshkit.events import Finished, Observer, Progress, Started
 from meshkit.federation.context import Context
 from meshkit.federation.probing import intention_probes, runs, targets
 from meshkit.federation.probing.mesh_discovery import MeshView
+from meshkit.federation.state import state_directory
+from meshkit.federation.state.state_directory import State
+from meshkit.model import Federation
 from meshkit.probes.expect import REFUSED
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import LOCAL, ProbeSpec
 from meshkit.probes.reasons import REFUSALS
 from meshkit.probes.summary import Summary
 
 TASK = "probe"
 INTENTIONS_S, INTENTIONS_COUNT = 0.5, 3
+
+
+def find_federation(selection: Selection, options: ExistingFederation) -> tuple[Federation, State]:
+    """Return the federation of a run. For probes from this machine to an address, it has no datacenters."""
+    sources = {selection.source, *selection.sources} - {""}
+    destinations = {selection.destination, *selection.destinations} - {""}
+    is_outside = all(map(parse_address, destinations)) if destinations else bool(selection.mechanism)
+    if sources != {LOCAL} or not is_outside or options.name or options.contexts:
+        return options.find()
+    known = state_directory.known()
+    name = known[0] if len(known) == 1 else LOCAL
+    return Federation(name, ()), State(name)
 
 
 def run_probes(

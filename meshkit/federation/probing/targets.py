@@ -58,6 +58,8 @@ def resolve_probes(context: Context, wanted: Sequence[ProbeSpec], seen: MeshView
 
     ``config.probes`` has already checked the specifications.
     """
+    if not context.federation.datacenters:
+        seen = MeshView()
     builder = _Builder(context, seen or discover_mesh(context, catalogs=any(entry.kind == SERVICE for entry in wanted)))
     for entry in wanted:
         for source in entry.sources or [dc.name for dc in context.federation.datacenters]:

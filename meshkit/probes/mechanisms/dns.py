@@ -7,9 +7,12 @@ invalid messages don't end the probe, because the valid answer may still arrive.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
+from time import monotonic
 from typing import Any, ClassVar
 
 import dns.exception
@@ -19,8 +22,9 @@ import dns.name
 import dns.rcode
 import dns.rdatatype
 
+from meshkit.probes import host_names
 from meshkit.probes.datagram import Datagram
-from meshkit.probes.loop import Expired, Steps, Wait
+from meshkit.probes.loop import WAIT_FOR_KEY, Expired, Steps, Wait
 from meshkit.probes.mechanisms.stream import TcpStream
 from meshkit.probes.mechanisms.tcp import connect
 from meshkit.probes.probe_resources import ProbeResources
@@ -32,8 +36,12 @@ SYSTEM = "system"
 PAYLOAD = 1232
 """Maximum size of UDP answers in bytes. On common paths, such answers are not fragmented (DNS flag day 2020)."""
 
-MAX_ANSWER = 8192
-"""Maximum answer size in bytes. Parsing a larger answer would delay other probes by over 40 ms."""
+MAX_RECORDS = 512
+"""Maximum number of records in a result. Results of scheduled probes are stored in the cluster."""
+
+POLL_S = 0.002
+_PARSER = ThreadPoolExecutor(1, "parse")
+"""Parses answers that are larger than ``PAYLOAD``. The largest take 300 ms, which would delay other probes."""
 
 LENGTH = 2
 RCODES = {dns.rcode.NXDOMAIN: "name_not_found", dns.rcode.REFUSED: "dns_refused"}
@@ -78,7 +86,7 @@ class DnsTarget:
 
     def _query(self) -> Any:
         try:
-            name = dns.name.from_text(self.name)
+            name = dns.name.from_text(host_names.to_ascii(self.name))
             return dns.message.make_query(name, self.type, use_edns=0, payload=PAYLOAD, id=secrets.randbelow(65536))
         except (dns.exception.DNSException, UnicodeError, ValueError) as error:
             raise ProbeFailed(
@@ -95,11 +103,10 @@ class DnsTarget:
             datagram.send(query.to_wire())
             while True:
                 data, other = yield from datagram.receive()
-                answer, why = (
-                    (None, f"received an answer from {other} instead of the DNS server")
-                    if other
-                    else parse_answer(data, query)
-                )
+                if other:
+                    invalid = f"received an answer from {other} instead of the DNS server"
+                    continue
+                answer, why = yield from _parse_without_blocking(data, query)
                 if answer is not None:
                     break
                 invalid = why
@@ -129,23 +136,39 @@ class DnsTarget:
             record.leave()
         finally:
             stream.close()
-        answer, why = parse_answer(data[LENGTH:], query)
+        answer, why = yield from _parse_without_blocking(data[LENGTH:][: int.from_bytes(data[:LENGTH], "big")], query)
         if answer is None:
             raise ProbeFailed("dns_garbage", why)
         return answer
 
 
-def parse_answer(data: bytes, query: Any) -> tuple[Any, str]:
-    """Parse an answer. If the message doesn't answer the query, return None and the reason."""
-    if len(data) > MAX_ANSWER:
-        return None, f"received an answer of more than {MAX_ANSWER} bytes"
+def _parse_without_blocking(data: bytes, query: Any) -> Generator[Wait, Any, tuple[Any, str]]:
+    if len(data) <= PAYLOAD:
+        return parse_answer(data, query)
+    parsing = _PARSER.submit(parse_answer, data, query)
     try:
-        answer = dns.message.from_wire(data)
+        while not parsing.done():
+            yield WAIT_FOR_KEY, parsing, monotonic() + POLL_S
+        return parsing.result()
+    finally:
+        parsing.cancel()
+
+
+def parse_answer(data: bytes, query: Any) -> tuple[Any, str]:
+    """Parse an answer. If the message doesn't answer the query, return None and the reason.
+
+    As in dig, a truncated answer can end anywhere after its header, and an error needn't repeat the question.
+    """
+    try:
+        answer = dns.message.from_wire(data, ignore_trailing=True, raise_on_truncation=True)
+    except dns.message.Truncated as truncated:
+        answer = truncated.message()  # type: ignore[no-untyped-call]
     except (dns.exception.DNSException, ValueError) as error:
         return None, format_one_line(f"received an invalid DNS message: {type(error).__name__}")
     if answer.id != query.id:
         return None, "received an answer with a wrong ID"
-    if not query.is_response(answer) or answer.question != query.question:
+    is_cut = dns.flags.TC in answer.flags and dns.flags.QR in answer.flags and not answer.question
+    if not query.is_response(answer) and not (is_cut and answer.opcode() == query.opcode()):
         return None, "received an answer to a different question"
     return answer, ""
 
@@ -155,13 +178,19 @@ def _read_records(answer: Any) -> tuple[str, ...]:
     rcode = answer.rcode()
     if rcode != dns.rcode.NOERROR:
         raise ProbeFailed(RCODES.get(rcode, "dns_failed"), f"the DNS server returned {dns.rcode.to_text(rcode)}")
+    found = sorted(format_one_line(record.to_text()) for record in islice(_find_records(answer), MAX_RECORDS))
+    if not found:
+        raise ProbeFailed("name_no_data", "the name has no record of the requested type")
+    return tuple(found)
+
+
+def _find_records(answer: Any) -> Iterable[Any]:
+    if answer.question and answer.question[0].rdtype == dns.rdatatype.ANY:
+        return (record for records in answer.answer for record in records)
     try:
-        chain = answer.resolve_chaining()
+        return answer.resolve_chaining().answer or ()
     except dns.exception.DNSException as error:
         raise ProbeFailed("dns_garbage", format_one_line(f"can't follow the CNAME records: {error}")) from error
-    if chain.answer is None:
-        raise ProbeFailed("name_no_data", "the name has no record of the requested type")
-    return tuple(sorted(format_one_line(found.to_text()) for found in chain.answer))
 
 
 def read_system_server() -> str:

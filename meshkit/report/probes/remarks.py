@@ -7,8 +7,9 @@ from collections.abc import Iterator
 
 from meshkit.probes.expect import Verdict
 from meshkit.probes.layers import LAYERS, sort_probes
-from meshkit.probes.probe_report import ProbeReport, TargetState
-from meshkit.probes.reasons import OK, REASONS, format_one_line
+from meshkit.probes.probe import Series
+from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
+from meshkit.probes.reasons import OK, REASONS, WRONG_ANSWERS, WRONG_DNS_ANSWERS, format_one_line
 from meshkit.report.formatting import count
 
 STATES: dict[TargetState, str] = {
@@ -16,6 +17,12 @@ STATES: dict[TargetState, str] = {
     "target down": "target down: unreachable from all agents with usable results ({sources})",
     "unknown": "path or target down: unreachable from {sources}, and no other agent has usable results",
 }
+ANSWERED_STATES: dict[TargetState, str] = {
+    "path down": "path down: fails from {sources} with a wrong answer, but succeeds from other agents",
+    "target down": "target down: fails from all agents with usable results ({sources}) with a wrong answer",
+    "unknown": "reachable from {sources}, but the answer is wrong",
+}
+"""Texts for targets that answer, for example with a redirect or an expired certificate."""
 
 
 def remarks(report: ProbeReport) -> Iterator[str]:
@@ -82,16 +89,27 @@ def _failures(report: ProbeReport) -> Iterator[str]:
 
 def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     """Yield a sign, the names and a text for targets that agents can't reach. Combine targets with equal failures."""
-    probes: dict[tuple[str, TargetState, tuple[str, ...]], list[str]] = defaultdict(list)
+    probes: dict[tuple[str, str], list[str]] = defaultdict(list)
     for each in report.target_statuses:
         if each.state != "up":
-            target = each.destination if each.probe in LAYERS else f"{each.destination}/{each.service}"
-            probes[target, each.state, each.sources].append(each.probe)
-    targets: dict[tuple[TargetState, tuple[str, ...], str], list[str]] = defaultdict(list)
-    for (target, state, sources), names in probes.items():
-        targets[state, sources, ", ".join(sort_probes(names))].append(target)
-    for (state, sources, probe), names in targets.items():
-        yield "✘", ", ".join(names), f"{probe}: {STATES[state].format(sources=', '.join(sources))}"
+            is_named = each.probe in LAYERS or each.service == each.destination
+            target = each.destination if is_named else f"{each.destination}/{each.service}"
+            texts = ANSWERED_STATES if _has_answered(report, each) else STATES
+            probes[target, texts[each.state].format(sources=", ".join(each.sources))].append(each.probe)
+    targets: dict[str, list[str]] = defaultdict(list)
+    for (target, text), names in probes.items():
+        targets[f"{', '.join(sort_probes(names))}: {text}"].append(target)
+    for text, names in targets.items():
+        yield "✘", ", ".join(names), text
+
+
+def _has_answered(report: ProbeReport, status: TargetStatus) -> bool:
+    """Return whether all failing sources got an answer. For layers, it can come from a hop before the target."""
+    answers = WRONG_DNS_ANSWERS if status.probe == "dns" else WRONG_ANSWERS
+    series = (Series(source, status.destination, status.service, status.probe) for source in status.sources)
+    return status.probe not in LAYERS and all(
+        each in report.summaries and answers & report.summaries[each].reasons.keys() for each in series
+    )
 
 
 def _doubts(report: ProbeReport) -> Iterator[tuple[str, str, str]]:

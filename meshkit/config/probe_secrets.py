@@ -1,0 +1,55 @@
+"""Recognize credentials in the settings of probes, without refusing text that only mentions them."""
+
+from __future__ import annotations
+
+import base64
+import re
+
+_WORDS = (
+    r"authorization|cookie|passw(?:or)?d?|secret|token|credential|(?:api|access|private)[-_]?key|signature|session|jwt"
+)
+_SECRET_NAME = re.compile(rf"(?:{_WORDS})s?(?:[-_]?(?:id|key|value|hash|\d))*$", re.IGNORECASE)
+"""Names such as X-Api-Key or JSESSIONID. Any value is secret, unless it is a state."""
+
+_RELATED_NAME = re.compile(rf"{_WORDS}|private", re.IGNORECASE)
+"""Names such as sessionStore or X-Token-Prod. Only a value that looks random is secret."""
+
+_STATE = re.compile(r"|[01]|true|false|null|none|yes|no|on|off|up|down|ok|healthy|valid|(?:en|dis)abled", re.IGNORECASE)
+_KEY_OR_LOGIN = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY|[a-z0-9]://[^/?#\s]*@", re.IGNORECASE)
+_SCHEME = re.compile(r"\b(bearer|basic)\s+([\w.~+/-]+)", re.IGNORECASE)
+_FIELD = re.compile(r"""[\s{\["']*([\w .-]+)["']?\s*:(?!//)[\s"']*([^"',}\n]*)""")
+_PARAMETER = re.compile(r"[?&;]\s*([^=?&;#]*)=([^&;#]*)")
+_RANDOM = re.compile(r"(?=[\w.~+/%-]*\d)(?=[\w.~+/%-]*[a-z])[\w.~+/%-]{12}|[\w.~+/%-]{24}", re.IGNORECASE)
+
+
+def is_sent_secret(text: str) -> bool:
+    """Return whether a URL, header or body contains a credential."""
+    named = any(_SECRET_NAME.search(name) and not _STATE.fullmatch(value) for name, value in _find_pairs(text))
+    return named or is_expected_secret(text)
+
+
+def is_expected_secret(text: str) -> bool:
+    """Return whether text that a response must contain has a credential. Names alone don't count, as in "Password:"."""
+    return bool(
+        _KEY_OR_LOGIN.search(text)
+        or any(_is_credential(scheme, value) for scheme, value in _SCHEME.findall(text))
+        or any(_RELATED_NAME.search(name) and _RANDOM.search(value) for name, value in _find_pairs(text))
+    )
+
+
+def _find_pairs(text: str) -> list[tuple[str, str]]:
+    """Return the names and values of a leading ``name: value`` and of all parameters."""
+    field = _FIELD.match(text.lstrip())
+    pairs = [*([field.groups()] if field else []), *_PARAMETER.findall(text)]
+    return [(name.strip(), value.strip()) for name, value in pairs]
+
+
+def _is_credential(scheme: str, value: str) -> bool:
+    """Return whether the word after Bearer or Basic is a credential instead of prose."""
+    if scheme.lower() == "bearer":
+        return bool(_RANDOM.search(value)) or not re.fullmatch(r"[A-Za-z][a-z-]*\.?|[A-Z]+", value)
+    try:
+        login = base64.b64decode(f"{value}==").decode()
+    except ValueError:
+        login = ""
+    return (":" in login and login.isprintable()) or bool(_RANDOM.search(value))
