@@ -35,15 +35,16 @@ class Leaf:
 
 
 class Authority:
-    """A CA with its own key."""
+    """A CA with its own key. With a ``parent``, ``root`` is an intermediate certificate."""
 
-    def __init__(self, name: str = "test CA") -> None:
+    def __init__(self, name: str = "test CA", parent: Authority | None = None) -> None:
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
         now = datetime.now(UTC)
-        builder = _builder(self._name, self._name, self._key.public_key(), now - HOUR, now + 24 * HOUR)
+        issuer = parent or self
+        builder = _builder(issuer._name, self._name, self._key.public_key(), now - HOUR, now + 24 * HOUR)
         certificate = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-        self.root = _pem(certificate.sign(self._key, hashes.SHA256()))
+        self.root = _pem(certificate.sign(issuer._key, hashes.SHA256()))
 
     def leaf(
         self,

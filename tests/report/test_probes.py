@@ -111,7 +111,7 @@ def test_remarks_list_answers() -> None:
     window = Summary(Series("aks", "db", "db", "path"), BEGAN, 1.0)
     window.add(Sample("ok", answers=("1 10.0.0.1 0.2 ms", "2 *", "a\nb")))
     line = next(iter(probes.remarks(replace(EMPTY, windows=(window,)))))
-    assert line == "= aks to db/db: path: 1 10.0.0.1 0.2 ms, 2 *, a?b"
+    assert line == "= aks to db: path: 1 10.0.0.1 0.2 ms, 2 *, a?b"
 
 
 def test_remarks_tell_path_from_target() -> None:
@@ -231,3 +231,15 @@ def test_missing_refusal_is_unmet_expectation() -> None:
     (row,) = next(iter(probes.as_tables(passing, links=False)))[1]
     assert row[5] == "0%"
     assert "✘ aks to eks/shop: intention frontend: refused not met: 1 of 1 succeeded" in list(probes.remarks(passing))
+
+
+def test_remarks_tell_wrong_answer_from_no_answer() -> None:
+    def describe(probe: str, reason: str) -> str:
+        window = Summary(Series("aks", "shop", "shop", probe), BEGAN, 1.0)
+        window.add(Sample(reason))
+        status = TargetStatus("shop", "shop", probe, "unknown", ("aks",))
+        return list(probes.remarks(replace(EMPTY, windows=(window,), target_statuses=(status,))))[-2]
+
+    assert describe("http", "http_status") == "✘ shop: http: reachable from aks, but the answer is wrong"
+    assert describe("dns", "name_not_found") == "✘ shop: dns: reachable from aks, but the answer is wrong"
+    assert "unreachable from aks" in describe("http", "name_not_found")

@@ -5,6 +5,7 @@ The arguments become an entry as in probes.yaml, so that the rules for probes.ya
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, get_args
@@ -110,7 +111,7 @@ def _entry(
     if services:
         raise UsageError(
             "a service as the destination can't be combined with --mechanism or an address",
-            hint=f"probe the service without them: meshkit probe run --to DATACENTER/{services.pop()}",
+            hint=f"probe the service without them: meshkit probe run --to DATACENTER/{shlex.quote(services.pop())}",
         )
     if as_:
         raise UsageError(

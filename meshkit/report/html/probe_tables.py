@@ -44,7 +44,7 @@ def certificates(report: ProbeReport) -> Markup:
     seen: dict[tuple[str, tuple[float, float]], list[str]] = defaultdict(list)
     for series, summary in report.summaries.items():
         if summary.certificate:
-            seen[f"{series.destination}/{series.service}: {series.probe}", summary.certificate].append(series.source)
+            seen[f"{series.target}: {series.probe}", summary.certificate].append(series.source)
     rows = []
     for (name, (begin, end)), sources in seen.items():
         left = min(max((end - report.ended) / (end - begin), 0.0), 1.0) if end > begin else 0.0

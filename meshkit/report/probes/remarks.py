@@ -92,8 +92,8 @@ def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     probes: dict[tuple[str, str], list[str]] = defaultdict(list)
     for each in report.target_statuses:
         if each.state != "up":
-            is_named = each.probe in LAYERS or each.service == each.destination
-            target = each.destination if is_named else f"{each.destination}/{each.service}"
+            series = Series("", each.destination, each.service, each.probe)
+            target = each.destination if each.probe in LAYERS else series.target
             texts = ANSWERED_STATES if _has_answered(report, each) else STATES
             probes[target, texts[each.state].format(sources=", ".join(each.sources))].append(each.probe)
     targets: dict[str, list[str]] = defaultdict(list)

@@ -1,0 +1,153 @@
+"""Give the same URLs and responses to HTTP probes and to curl, and compare."""
+
+from __future__ import annotations
+
+import gzip
+import os
+import socket
+import subprocess
+import zlib
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from meshkit.probes.mechanisms.http import HttpTarget
+from probes import http2_server, responders
+from probes.authority import Authority, Leaf, server_context
+from probes.once import observe
+
+TIMEOUT_S = 60
+OK = b"HTTP/1.1 200 OK\r\n"
+HELLO = OK + b"Content-Length: 5\r\n\r\nhello"
+TEXT = b"hello" * 50
+GZIP = gzip.compress(TEXT)
+
+
+def curl(*arguments: str) -> bool:
+    """Return whether curl succeeds and receives "hello"."""
+    command = ["curl", "--disable", "--silent", "--globoff", "--compressed", "--noproxy", "*", *arguments]
+    environment = os.environ | {"LC_ALL": "C.UTF-8"}
+    done = subprocess.run(command, capture_output=True, env=environment, check=False, timeout=TIMEOUT_S)
+    return done.returncode == 0 and b"hello" in done.stdout
+
+
+def probe(url: str, **fields: object) -> bool:
+    return observe(HttpTarget(url, contains="hello", **fields), timeout_s=TIMEOUT_S).ok
+
+
+def _coded(coding: bytes, body: bytes) -> bytes:
+    return OK + b"Content-Encoding: %s\r\n\r\n%s" % (coding, body)
+
+
+VALID = {
+    "gzip": _coded(b"gzip", GZIP),
+    "x-gzip in uppercase": _coded(b"X-GZIP", GZIP),
+    "deflate": _coded(b"deflate", zlib.compress(TEXT)),
+    "raw deflate": _coded(b"deflate", zlib.compress(TEXT, wbits=-15)),
+    "two codings": _coded(b"deflate\r\nContent-Encoding: gzip", gzip.compress(zlib.compress(TEXT))),
+    "identity": _coded(b"identity", TEXT),
+    "gzip in chunks": _coded(b"gzip\r\nTransfer-Encoding: Chunked", b"%x\r\n%s\r\n0\r\n\r\n" % (len(GZIP), GZIP)),
+    "line feeds": b"HTTP/1.0 200 OK\nA: b\n\nhello",
+    "a folded header": OK + b"A: b\r\n\tc\r\n\r\nhello",
+    "a repeated length": OK + b"Content-Length: 5\r\nContent-Length: 5\r\n\r\nhello",
+    "no chunks": OK + b"Transfer-Encoding: identity\r\n\r\nhello",
+    "a large header": OK + b"Set-Cookie: %s\r\n" % (b"a" * 4000) * 30 + b"\r\nhello",
+}
+INVALID = {
+    "damaged gzip": _coded(b"gzip", GZIP[:10] + b"\xff" + GZIP[11:]),
+    "a short body": OK + b"Content-Length: 6\r\n\r\nhello",
+    "no last chunk": OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
+    "no header": b"hello\r\n\r\n",
+}
+
+
+@pytest.mark.parametrize("name", [*VALID, *INVALID])
+def test_responses_agree(name: str) -> None:
+    with responders.tcp(responders.http((VALID | INVALID)[name], stays=False)) as port:
+        url = f"http://127.0.0.1:{port}/"
+        assert probe(url) == curl(url) == (name in VALID)
+
+
+def test_gzip_over_http2_agrees() -> None:
+    with responders.tcp(
+        http2_server.serve(http2_server.answer(200, GZIP, headers=[("content-encoding", "gzip")]))
+    ) as port:
+        url = f"http://127.0.0.1:{port}/"
+        assert (probe(url, version="2"), curl("--http2-prior-knowledge", url)) == (True, True)
+
+
+def _record(seen: list[list[bytes]], *first: bytes) -> Callable[[socket.socket], None]:
+    """Return a server that records the requests. It answers those for /a/start with ``first``, if given."""
+
+    def serve(connection: socket.socket) -> None:
+        request = responders.read_head(connection).lower()
+        lines = request.split(b"\r\n")
+        seen.append([lines[0], *(line for line in lines if line.startswith((b"host:", b"x-a:", b"cookie:")))])
+        connection.sendall(first[0] if first and b"/a/start " in lines[0] else HELLO)
+
+    return serve
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://bücher.test/",
+        "http://BÜCHER.test:81/ü",
+        "http://faß.test/",
+        "http://ΟΔΟΣ/",
+        "http://例え\u3002テスト/",
+        "http://bu\u0308\u00adcher.test/",
+        "HTTP://a_b.test./a/../b/./c/..?d=../e#f",
+        "http://a.test?b=%20",
+    ],
+)
+def test_requests_agree(url: str) -> None:
+    seen: list[list[bytes]] = []
+    with responders.tcp(_record(seen)) as port:
+        assert probe(url, connect_host="127.0.0.1", connect_port=port, headers=("X-A: ü", "X-A: 2"))
+        assert curl(url, "--connect-to", f"::127.0.0.1:{port}", "-H", "X-A: ü", "-H", "X-A: 2")
+    assert seen[0] == seen[1]
+
+
+@pytest.mark.parametrize(
+    ("status", "location"),
+    [(301, "b"), (302, "../b?c#d"), (303, "/b c/ü"), (307, "//localhost:{port}/"), (308, "/b"), (302, "start")],
+)
+def test_redirects_agree(status: int, location: str) -> None:
+    seen: list[list[bytes]] = []
+    with responders.tcp(_record(seen)) as other:
+        first = f"HTTP/1.1 {status} A\r\nLocation: {location.format(port=other)}\r\nConnection: close\r\n\r\n"
+        with responders.tcp(_record(seen, first.encode())) as port:
+            url = f"http://127.0.0.1:{port}/a/start"
+            ours = probe(url, method="POST", body="a", redirects=2, headers=("Cookie: a=b",)), seen.copy()
+            seen.clear()
+            assert ours == (curl(url, "-L", "--max-redirs", "2", "-d", "a", "-H", "Cookie: a=b"), seen)
+    assert ours[0] == (location != "start")
+
+
+@pytest.mark.parametrize(
+    ("trusted", "host", "expected"),
+    [
+        ("root", "a.test", True),
+        ("issuer", "a.test", True),
+        ("leaf", "a.test", True),
+        ("commented", "a.test", True),
+        ("other", "a.test", False),
+        ("issuer", "a.test.", True),
+        ("issuer", "faß.test", True),
+        ("issuer", "b.test", False),
+    ],
+)
+def test_verification_agrees(trusted: str, host: str, *, expected: bool, tmp_path: Path) -> None:
+    root = Authority()
+    issuer = Authority("issuer", root)
+    leaf = issuer.leaf(("a.test", "xn--fa-hia.test"))
+    roots = {"root": root.root, "issuer": issuer.root, "leaf": leaf.certificate, "other": Authority("other").root}
+    text = roots.get(trusted, f"# Főtanúsítvány\n{root.root}")
+    (tmp_path / "roots.pem").write_text(text, encoding="utf-8")
+    context = server_context(Leaf(leaf.certificate + issuer.root, leaf.key), tmp_path)
+    with responders.tls(context, responders.http(HELLO)) as port:
+        url = f"https://{host}:{port}/"
+        theirs = curl(url, "--cacert", str(tmp_path / "roots.pem"), "--connect-to", f"::127.0.0.1:{port}")
+        assert probe(url, roots=text, connect_host="127.0.0.1") == theirs == expected
