@@ -29,7 +29,7 @@ MAX_S = 60.0
 UNSHOWN = frozenset({"url", "headers", "body", "greeting", "contains", "matches", "roots"})
 """Fields whose values must not appear in errors."""
 
-_LABEL = r"[A-Za-z0-9_](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?"
+_LABEL = r"_?[A-Za-z0-9](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
 _HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*\.?", re.ASCII)
 REFUSAL = "this looks like a secret, which probes must not contain"
 

@@ -352,7 +352,7 @@ TREE: dict[str, Any] = {
     ]
 }
 NEVER = (
-    None, [], {}, True, -1, 1.5, 10**30, "", " ", "\t", "a b", "ö", "_", "-a", "x" * 5000, "\u202e", "$(id)", "../..",
+    None, [], {}, True, -1, 1.5, 10**30, "", " ", "\t", "a b", "ö!", "_", "-a", "x" * 5000, "\u202e", "$(id)", "../..",
     math.nan, math.inf, [None], {"a": 1}, [["aks"]], "-10s", "10 parsecs", "1e9 h",
 )  # fmt: skip
 """Values that are invalid everywhere, except in the free texts of HTTP probes."""
