@@ -24,6 +24,7 @@ ERRORS = (yaml.YAMLError, ValueError, LookupError, AttributeError, OverflowError
 MAX_DEPTH = 100
 _FORBIDDEN = re.compile("[^\t\n\r -~\x85\xa0-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 _TOO_DEEP = f"the values are nested too deeply: more than {MAX_DEPTH} levels"
+_PASTED_SPACE = re.compile(r"(?:^|[:-])\xa0", re.MULTILINE)
 _QUOTE = "put the value in quotes"
 
 
@@ -207,8 +208,15 @@ def _explain(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     """Convert a syntax error."""
     mark = error.problem_mark or error.context_mark
     line = mark.line + 1 if mark else 0
-    if mark and text[mark.index : mark.index + 1] == "\t":
+    rest = text[mark.index : mark.index + 3] if mark else ""
+    if rest.startswith("\t"):
         return YamlError("YAML does not allow tabs here", line, "indent with spaces")
+    if rest == "```":
+        return YamlError("the line is a code fence from Markdown", line, "remove the lines that start with ```")
+    if found := _PASTED_SPACE.search(text, 0, mark.index + 1 if mark else 0):
+        where = text.count("\n", 0, found.start()) + 1
+        if where >= line - 1:
+            return YamlError("the line contains a non-breaking space (U+00A0)", where, "replace it with a space")
     if "nesting depth" in f"{error.problem}":  # recent versions of libyaml notice this first
         return YamlError(_TOO_DEEP, line, "remove values or aliases")
     # Without libyaml, the reason can quote parts of the file. Keep the names of tokens in <>.

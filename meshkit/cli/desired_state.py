@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.cli import contexts, state_loading
+from meshkit.cli import console, contexts, state_loading
 from meshkit.cli.options import FederationSettings
 from meshkit.cli.passphrase import read_passphrase
 from meshkit.config import build
@@ -43,7 +43,7 @@ def read(clusters: Sequence[str], settings: FederationSettings) -> DesiredState:
             "--file can't be combined with clusters or options of the federation",
             hint="set the clusters and options in the file",
         )
-    wanted = build.load(settings.file, known=known())
+    wanted = build.load(settings.file, known=known(), note=console.say)
     # The file always contains the primary. Other clusters in the kubeconfig must not supply the CA or the chart.
     state = _load(wanted.name, wanted.primary.namespace, passphrase, [dc.context for dc in wanted.datacenters])
     identity = state.identity()

@@ -19,10 +19,15 @@ MAX_BYTES = MIB
 
 
 def create_file(path: Path, content: bytes | Iterable[bytes]) -> None:
-    """Create a file that only its owner can read. Raise UsageError if it exists."""
+    """Create a file that only its owner can read. Raise UsageError if it exists. Leave no incomplete file."""
     try:
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as created:
-            created.writelines([content] if isinstance(content, bytes) else content)
+            try:
+                created.writelines([content] if isinstance(content, bytes) else content)
+                created.flush()
+            except BaseException:
+                path.unlink()
+                raise
     except OSError as error:
         raise UsageError(f"can't create {path}: {error.strerror}", hint="choose another file") from error
 

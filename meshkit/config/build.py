@@ -10,7 +10,7 @@ from typing import Any
 from meshkit.config import consul_chart, file, schema
 from meshkit.config.consul_chart import Chart
 from meshkit.config.names import RULE, datacenter_name, is_valid
-from meshkit.config.problem import Problem, Where, create_usage_error
+from meshkit.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
 from meshkit.config.schema import DatacenterSchema, FederationSchema
 from meshkit.errors import UsageError
 from meshkit.model import DEFAULT_FEDERATION, Datacenter, Federation
@@ -78,15 +78,19 @@ def from_arguments(
     return found
 
 
-def load(path: Path | str, *, known: Sequence[str] = ()) -> Federation:
+def load(path: Path | str, *, known: Sequence[str] = (), note: Callable[[str], None] = lambda _: None) -> Federation:
     """Read a mesh.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
 
-    A federation in ``known`` already exists and may have only one datacenter.
+    A federation in ``known`` already exists and may have only one datacenter. ``note`` receives a line for each
+    ambiguous Helm value.
     """
     name, read = file.read(path, _EXAMPLE, _is_for_helm)
     found, faults = _validate(read.data, Path(path).parent, read.problems, known)
     if found is None:
         raise file.create_error(name, read, faults, _EXAMPLE)
+    once = {each.line: each for each in reversed(read.notes)}  # aliases repeat a line
+    for line in sorted(once)[:MAX_PROBLEMS]:
+        note(file.format_problem(name, read, once[line]))
     return found
 
 

@@ -34,13 +34,15 @@ _NUMBER = "YAML reads this value as a number, so put text in quotes"
 class Document:
     """The values of a YAML document, the line of each key, and the problems of the document.
 
-    ``ambiguous`` explains the values that may not mean what the user intended.
+    ``ambiguous`` explains the values that may not mean what the user intended. ``notes`` does so for Helm values,
+    which meshkit can't validate.
     """
 
     data: Any = None
     lines: dict[Where, int] = field(default_factory=dict)
     problems: list[Problem] = field(default_factory=list)
     ambiguous: dict[Where, str] = field(default_factory=dict)
+    notes: list[Problem] = field(default_factory=list)
 
     def line(self, problem: Problem) -> int:
         """Return the line of a problem, or of the nearest parent key whose line is known."""
@@ -84,7 +86,10 @@ class _Reader:
         if node.tag not in _TAGS:
             raise YamlError("the value has an unknown type, because it starts with !", line, "put the value in quotes")
         value = yaml_loader.convert_scalar(node)
-        if node.tag != yaml_scalars.PLAIN or self._is_for_helm(where):
+        if node.tag != yaml_scalars.PLAIN:
+            return value
+        if self._is_for_helm(where):
+            self._note(node, value, where)
             return value
         value, cause = _disambiguate(node.value, value)
         if cause:
@@ -118,14 +123,33 @@ class _Reader:
     def _convert_key(self, key: yaml.Node, where: Where) -> str:
         if not isinstance(key, yaml.ScalarNode) or not key.value.isprintable():
             raise YamlError("a key must be a printable string", get_line(key))
-        return yaml_loader.convert_key(key) if self._is_for_helm(where) else str(key.value)
+        if not self._is_for_helm(where):
+            return str(key.value)
+        name = yaml_loader.convert_key(key)
+        if name != key.value:
+            text = f"Helm reads this key as {name}. If it is text, put it in quotes"
+            self.document.notes.append(Problem((*where, key.value), text, line=get_line(key)))
+        return name
+
+    def _note(self, node: yaml.Node, value: yaml_scalars.Scalar, where: Where) -> None:
+        """Note a Helm value whose text is lost. Don't quote the value, which may be a secret."""
+        if _is_ambiguous(node.value, value):
+            number = "an octal number" if _LEADING_ZERO.fullmatch(node.value) and isinstance(value, int) else "a number"
+            kind = json.dumps(value) if isinstance(value, bool) else number
+            text = f"Helm reads this value as {kind}. If it is text, put it in quotes"
+            self.document.notes.append(Problem(where, text, line=get_line(node)))
+
+
+def _is_ambiguous(text: str, value: yaml_scalars.Scalar) -> bool:
+    """Return whether a number or a boolean has another spelling than in JSON."""
+    return isinstance(value, int | float) and text.lower() != json.dumps(value)
 
 
 def _disambiguate(text: str, value: yaml_scalars.Scalar) -> tuple[yaml_scalars.Scalar, str]:
     """Return the value of a plain scalar outside Helm values, and why it may not be what the user intended."""
     if _LEADING_ZERO.fullmatch(text) and not (isinstance(value, int) and abs(value) < 8):  # noqa: PLR2004 - octal
         return text, _OCTAL
-    if value is None or isinstance(value, str) or text.lower() == json.dumps(value):
+    if not _is_ambiguous(text, value):
         return value, ""
     if _RESOLVER.resolve(yaml.ScalarNode, text, (True, False)).endswith(":str"):  # type: ignore[no-untyped-call]
         return text, ""

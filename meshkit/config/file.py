@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from meshkit.config import document
@@ -34,13 +35,14 @@ def read(
 
 def create_error(name: str, found: Document, problems: Sequence[Problem], example: str) -> UsageError:
     """Return one error for all problems of a file, with their lines and keys."""
+    return create_usage_error(name, sorted(problems, key=found.line), partial(format_problem, name, found), example)
 
-    def format_problem(problem: Problem) -> str:
-        key = f"{'.'.join(problem.where)}: " if problem.where else ""
-        cause = f" ({found.ambiguous[problem.where]})" if problem.where in found.ambiguous else ""
-        return f"{name}:{found.line(problem)}: {key}{problem.text}{cause}"
 
-    return create_usage_error(name, sorted(problems, key=found.line), format_problem, example)
+def format_problem(name: str, found: Document, problem: Problem) -> str:
+    """Return a problem with its line and key, and with its cause if the value is ambiguous."""
+    key = f"{'.'.join(problem.where)}: " if problem.where else ""
+    cause = f" ({found.ambiguous[problem.where]})" if problem.where in found.ambiguous else ""
+    return f"{name}:{found.line(problem)}: {key}{problem.text}{cause}"
 
 
 def _read_bytes(path: Path, name: str, example: str) -> bytes:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import difflib
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Any, ClassVar, get_args
 
@@ -54,8 +55,7 @@ def problems(error: ValidationError, root: type[SchemaModel], hidden: Callable[[
     """Yield the problems of a document with the schema ``root``. Never show values of ``hidden`` keys."""
     for found in error.errors(include_url=False)[: MAX_PROBLEMS + 1]:
         where = tuple(str(part) for part in found["loc"])
-        is_unquoted = found["type"] == "string_type" and isinstance(found["input"], int | float)
-        yield Problem(where, _text(found, where, root, hidden), "put the value in quotes" if is_unquoted else "")
+        yield Problem(where, _text(found, where, root, hidden), _hint(found))
 
 
 def format_value(value: Any) -> str:
@@ -89,6 +89,15 @@ def _text(found: ErrorDetails, where: Where, root: type[SchemaModel], hidden: Ca
         return f"expected {expected}, but the list has {len(found['input'])} entries"
     value = "" if hidden(where) else f", not {format_value(found['input'])}"
     return f"expected {expected}{value}"
+
+
+def _hint(found: ErrorDetails) -> str:
+    """Return a hint if only quotes are wrong."""
+    kind, value = found["type"], found["input"]
+    if kind == "string_type" and isinstance(value, int | float):
+        return "put the value in quotes"
+    is_quoted = isinstance(value, str) and re.fullmatch(r"[1-9][0-9]*|true|false", value)
+    return "remove the quotes around the value" if is_quoted and kind in ("int_type", "bool_type") else ""
 
 
 def _keys(form: type[SchemaModel]) -> dict[str, FieldInfo]:

@@ -54,6 +54,8 @@ PROBLEMS = {
     "late merge key": ("    <<: *aks\n", ":4: datacenters.eks.context: the merge key << below sets this key again"),
     "merge of a text": ("    <<: aks\n", ":5: the merge key << needs a mapping"),
     "equal keys for Helm": ("    values: {y: 1, on: 2}\n", "Helm reads on as true, so put the key in quotes"),
+    "code fence": ("```\n", ":5: the line is a code fence from Markdown"),
+    "pasted space": ("chart:\xa0light\ndns: true\n", ":5: the line contains a non-breaking space"),
     "control character": ("# \x1b\n", ":5: the line contains a character that YAML does not allow: U+001B"),
     "aliases of a long text": (BOMB, "aliases expand the file to more than 8 MiB"),
     "chain of merge keys": (f"    values:\n      a0: &a0 {{}}\n{CHAIN}", "more than 100 levels"),
@@ -69,10 +71,27 @@ def test_error_names_the_cause(tmp_path: Path, text: str, expected: str) -> None
     assert expected in caught.value.message + caught.value.detail
 
 
-def test_number_for_text_has_hint_to_quote_it(tmp_path: Path) -> None:
+def test_ambiguous_helm_values_get_notes(tmp_path: Path) -> None:
+    lines = ("a: &a 1.20", "b: 0443", "c: no", "on: 1", "d: [*a, 1.5, True, '010', 7]")
+    (tmp_path / "mesh.yaml").write_text(GOOD + "    values:\n" + "".join(f"      {line}\n" for line in lines))
+    notes: list[str] = []
+    build.load(tmp_path / "mesh.yaml", note=notes.append)
+    assert [note.partition("mesh.yaml:")[2].removesuffix(". If it is text, put it in quotes") for note in notes] == [
+        "6: datacenters.eks.values.a: Helm reads this value as a number",
+        "7: datacenters.eks.values.b: Helm reads this value as an octal number",
+        "8: datacenters.eks.values.c: Helm reads this value as false",
+        "9: datacenters.eks.values.on: Helm reads this key as true",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("line", "hint"),
+    [("federation: 2024", "put the value in quotes"), ("servers: '3'", "remove the quotes around the value")],
+)
+def test_wrong_quotes_have_a_hint(tmp_path: Path, line: str, hint: str) -> None:
     with pytest.raises(UsageError) as caught:
-        load(tmp_path, f"{GOOD}federation: 2024\n")
-    assert caught.value.hint == "put the value in quotes"
+        load(tmp_path, f"{GOOD}{line}\n")
+    assert caught.value.hint == hint
 
 
 def test_error_counts_too_many_probes(tmp_path: Path) -> None:
