@@ -35,7 +35,8 @@ def discover(
     The command changes nothing and starts no interactive login.
 
     Tags are cloud and region, the labels that all nodes of a cluster share, and the labels of its namespace
-    kube-system.
+    kube-system. To add tags on this machine only, write lines such as "prod-eu: {env: prod}" into
+    ~/.config/meshkit/tags.yaml.
 
     \b
     Examples:
@@ -77,7 +78,8 @@ def find_candidates(
     wanted, listed = tags.parse_selectors(selectors), read_contexts(strict=True)
     if not listed:
         raise UsageError("found no kubeconfig context", hint="check your kubeconfig: kubectl config get-contexts")
-    bare = [Candidate(e.name, e.file, e.server, find_platform(e)) for e in listed]
+    own = tags.load()
+    bare = [Candidate(e.name, e.file, e.server, find_platform(e), tags=own.get(e.name, {})) for e in listed]
     inventory = Inventory(clients.open_unasked, SystemClock(), namespace, timeout_s, chart)
     with console.narrator() as observe:
         observe(Progress("discover", f"connecting to {len(bare)} clusters"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Callable
 from functools import partial
@@ -12,7 +13,7 @@ import pytest
 import typer
 
 from fakes import evidence
-from meshkit.cli import command
+from meshkit.cli import command, completion
 from meshkit.cli.app import app
 from meshkit.compatibility import command_line
 from meshkit.compatibility.documents import add_old_fields
@@ -115,3 +116,23 @@ def test_old_key_of_probes_yaml_is_read(tmp_path: Path) -> None:
         path.write_text(f"probes:\n- name: a\n  {wrong}\n")
         with pytest.raises(UsageError, match=r"probes\.yaml:3"):
             probes.load(path, ["aks", "eks"])
+
+
+@pytest.mark.usefixtures("world")
+@pytest.mark.parametrize(("variable", "folder"), [("MESHKIT_CONFIG_DIR", "."), ("XDG_CONFIG_HOME", "meshkit")])
+def test_tags_yaml_selects_clusters(
+    meshkit: Meshkit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, folder: str
+) -> None:
+    contexts = [{"name": name, "context": {"cluster": name}} for name in ("aks", "eks")]
+    (tmp_path / "kubeconfig").write_text(json.dumps({"contexts": contexts}))
+    monkeypatch.delenv("MESHKIT_CONFIG_DIR")
+    monkeypatch.setenv(variable, str(tmp_path))
+    path = tmp_path / folder / "tags.yaml"
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("eks: {team: payments, region: moon}\n")
+    (found,) = json.loads(meshkit("discover", "--tag", "team=payments", "-o", "json").out)
+    assert (found["context"], found["tags"]["region"]) == ("eks", "moon")
+    assert completion.tags("te") == ["team=payments"]
+    path.write_text("eks:\n  team: [a]\n")
+    assert "tags.yaml:2: eks.team: expected a string" in meshkit("discover").err
+    assert completion.tags("te") == []
