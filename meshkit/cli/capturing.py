@@ -14,6 +14,7 @@ from meshkit.capture.pcap_reader import read_file
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.capture.session import CaptureSession, Result
 from meshkit.cli import console, streams
+from meshkit.compatibility.documents import add_old_fields
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.events import Observer, Progress, ignore
 from meshkit.federation.capture.capture_target import CaptureTarget
@@ -57,7 +58,7 @@ def show(result: Result, form: str, *, connections: bool) -> None:
     from meshkit.report import capture as report
 
     if form == "json":
-        console.print_json(report.as_json(result))
+        console.print_json(add_old_fields("capture", report.as_json(result)))
         return
     for table in report.as_tables(result, connections=connections):
         console.print_table(*table)
