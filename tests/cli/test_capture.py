@@ -76,6 +76,8 @@ def test_capture_as_json(meshkit: Meshkit, mesh: FakeFederation) -> None:
     document = json.loads(result.out)
     assert (document["source"], document["lost"]) == ("aks", 3)
     assert [each["sni"] for each in document["connections"]] == [BACKEND]
+    assert document["losses"] == {"kernel": 3, "buffer": 0}
+    assert document["destinations"][0]["way"] == document["destinations"][0]["direction"]
 
 
 def test_ctrl_c_prints_result_and_exits_with_0(

@@ -338,9 +338,12 @@ def test_trace_finds_different_gossip_key(shop: Shop) -> None:
     ],
 )
 def test_trace_reads_dns_configuration(shop: Shop, place: str, text: str, forwards: bool) -> None:  # noqa: FBT001 - a column
-    shop.cluster("eks").put(
-        {"kind": "ConfigMap", "metadata": {"name": place, "namespace": "kube-system"}, "data": {"Corefile": text}}
-    )
+    maps = {place: {{"coredns-custom": "corp.server", "kube-dns": "stubDomains"}.get(place, "Corefile"): text}}
+    if place == "coredns-custom":
+        maps["coredns"] = {"Corefile": "import custom/*.server\n"}
+    for name, data in maps.items():
+        metadata = {"name": name, "namespace": "kube-system"}
+        shop.cluster("eks").put({"kind": "ConfigMap", "metadata": metadata, "data": data})
 
     assert shop.trace().source.dns_forwards is forwards
 
