@@ -13,6 +13,7 @@ import traceback
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from meshkit.errors import MeshkitError
 
@@ -48,7 +49,8 @@ class _Handler(logging.Handler):
 def intercept(note: Callable[[str], None], fail: Callable[[BaseException], None]) -> Iterator[None]:
     """Take over what Python would print. Pass uncaught exceptions of threads to ``fail``, and the rest to ``note``."""
 
-    def warn(_message: object, category: type[Warning], filename: str, lineno: int, *_: object, **__: object) -> None:
+    def warn(message: object, category: type[Warning], filename: str, lineno: int, *_: Any, **__: Any) -> None:
+        del message
         note(f"{category.__name__} at {filename}:{lineno}")
 
     def end_thread(failure: threading.ExceptHookArgs) -> None:
