@@ -56,7 +56,7 @@ def _search(
     name: str, namespace: str, federation_id: str = "", contexts: Sequence[str] = ()
 ) -> FederationIdentity | None:
     """Find a federation in the clusters of the kubeconfig, without interactive logins."""
-    contexts = contexts or [entry.name for entry in read_contexts()]
+    contexts = contexts or [entry.name for entry in read_contexts(strict=True)]
     return discover.search(clients.open_unasked, contexts, namespace or DEFAULT_NAMESPACE, name, federation_id)
 
 
