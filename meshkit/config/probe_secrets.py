@@ -17,8 +17,8 @@ _RELATED_NAME = re.compile(rf"{_WORDS}|private", re.IGNORECASE)
 _STATE = re.compile(r"|[01]|true|false|null|none|yes|no|on|off|up|down|ok|healthy|valid|(?:en|dis)abled", re.IGNORECASE)
 _KEY_OR_LOGIN = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY|[a-z0-9]://[^/?#\s]*@", re.IGNORECASE)
 _SCHEME = re.compile(r"\b(bearer|basic)\s+([\w.~+/-]+)", re.IGNORECASE)
-_FIELD = re.compile(r"""[\s{\["']*([\w .-]+)["']?\s*:(?!//)[\s"']*([^"',}\n]*)""")
-_PARAMETER = re.compile(r"[?&;]\s*([^=?&;#]*)=([^&;#]*)")
+_FIELD = re.compile(r"""[\s{\["']*+([\w .-]++)["']?\s*:(?!//)[\s"']*([^"',}\n]*)""")
+_PARAMETER = re.compile(r"[?&;]([^=?&;#]*)=([^&;#]*)")
 _RANDOM = re.compile(r"(?=[\w.~+/%-]*\d)(?=[\w.~+/%-]*[a-z])[\w.~+/%-]{12}|[\w.~+/%-]{24}", re.IGNORECASE)
 
 
@@ -39,7 +39,7 @@ def is_expected_secret(text: str) -> bool:
 
 def _find_pairs(text: str) -> list[tuple[str, str]]:
     """Return the names and values of a leading ``name: value`` and of all parameters."""
-    field = _FIELD.match(text.lstrip())
+    field = _FIELD.match(text)
     pairs = [*([field.groups()] if field else []), *_PARAMETER.findall(text)]
     return [(name.strip(), value.strip()) for name, value in pairs]
 

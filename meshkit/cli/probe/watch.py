@@ -36,14 +36,14 @@ def watch(
       meshkit probe watch aks eks/backend
     """
     from meshkit.cli import federations
-    from meshkit.cli.probe import request, screen
+    from meshkit.cli.probe import request, screen, work
     from meshkit.events import ignore
     from meshkit.federation.probing import runs, targets
     from meshkit.probes.probe_report import ProbeReport
 
     pace = PaceOptions(interval=interval or ("1s" if rate is None else ""), rate=rate, timeout=timeout)
     timing = request.parse_pace(pace, selection.mechanism)
-    found, state = federation.find()
+    found, state = work.find_federation(selection, federation)
     spec = request.create_spec(selection, [dc.name for dc in found.datacenters], timing)
     now = time.time()
     with (
