@@ -24,6 +24,7 @@ from meshkit.backends.exec import Exec
 from meshkit.backends.forward import Forward
 from meshkit.backends.kube_paths import build_path
 from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.kubernetes import kubectl
 
 FIELD_MANAGER = "meshkit"
 OK_BELOW = 300
@@ -243,7 +244,8 @@ class KubeClient:
     def _status_error(self, response: urllib3.BaseHTTPResponse, request: str) -> MeshkitError:
         if response.status == kube_errors.UNAUTHORIZED and not self._api.endpoint.is_https:
             text = "the API server needs credentials, which meshkit doesn't send over http://"
-            return ForbiddenError(text, hint="use an https:// server in the kubeconfig", scope=self._context)
+            hint = f"use an https:// URL in the kubeconfig, then check access: {kubectl(self._context)} get namespaces"
+            return ForbiddenError(text, hint=hint, scope=self._context)
         certificate = self._api.get_certificate()
         return kube_errors.create_status_error(self._context, response.status, response.data, request, certificate)
 
