@@ -65,7 +65,7 @@ def test_rules_fire_as_expected(rules: Path) -> None:
 def test_rule_for_prober_faults_has_all_reasons(rules: Path) -> None:
     named = re.findall(r'reason[!=]~"([^"]+)"', rules.read_text())
 
-    assert len(named) == 4
+    assert len(named) == 5
     assert {frozenset(reasons.split("|")) for reasons in named} == {PROBER_FAULTS}
 
 

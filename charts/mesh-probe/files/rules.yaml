@@ -55,7 +55,7 @@ groups:
           summary: "the certificate of {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) was not renewed"
           description: "Two thirds of its lifetime have passed. Certificates should be renewed after half of it."
       - alert: MeshProbeUnhealthy
-        expr: &unhealthy >-
+        expr: >-
           meshkit_agent_unhealthy == 1 or meshkit_prober_up == 0 or increase(meshkit_prober_restarts_total[@window@]) > 2
           or sum by (src_cluster) (rate(meshkit_probes_total{reason=~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[90s])) > 0
         for: @down@
@@ -64,7 +64,9 @@ groups:
           summary: "the mesh probe in {{ $labels.src_cluster }} is unhealthy"
           description: "Its results are unreliable, because it is overloaded, not running or failing. Check its log and the label reason of meshkit_probes_total."
       - alert: MeshProbeSick
-        expr: *unhealthy
+        expr: >-
+          meshkit_agent_unhealthy == 1 or meshkit_prober_up == 0 or increase(meshkit_prober_restarts_total[@window@]) > 2
+          or sum by (src_cluster) (rate(meshkit_probes_total{reason=~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[90s])) > 0
         for: @down@
         labels: {severity: warning}
         annotations:
