@@ -26,7 +26,7 @@ Names = Iterator[tuple[str, Iterable[str]]]
 
 DOCUMENTS = {
     "backup inspect": "cli/backup.py",
-    "capture": "report/capture.py",
+    "capture": "report/capture.py report/capture.py:parts",
     "certificates": "cli/certificates.py",
     "check": "model.py:CheckResult",
     "check --deep": "report/doctor.py report/trace.py:finding_as_json",
