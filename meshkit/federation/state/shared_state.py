@@ -133,22 +133,25 @@ def publish_everywhere(context: Context) -> None:
     publish(context)
 
     def store(dc: Datacenter) -> None:
+        require_readable(context, dc)
         for manifest in create_manifests(context, dc):
             context.kube[dc.name].apply(manifest)
 
     context.each(store)
 
 
-def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manifest]:
-    """Yield the ConfigMap that marks the cluster as part of the federation, and the cluster's copy of the state.
+def require_readable(context: Context, datacenter: Datacenter) -> None:
+    """Raise MeshkitError if ``create_manifests`` would overwrite an object that is damaged or has a newer format."""
+    cluster_facts.read_marker(context.kube[datacenter.name], datacenter.namespace)
+    read(context.kube[datacenter.name], datacenter.namespace)
 
-    Raise MeshkitError if the cluster has a copy that can't be read, so that it isn't overwritten.
-    """
+
+def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manifest]:
+    """Yield the ConfigMap that marks the cluster as part of the federation, and the cluster's copy of the state."""
     identity, certificate = context.state.identity(), context.state.ca_certificate()
     if identity is None or certificate is None:
         raise create_conflict_error()
     yield manifests.create_marker(context.federation, datacenter, identity.id, inspect.inspect(certificate).fingerprint)
-    read(context.kube[datacenter.name], datacenter.namespace)
     files = context.state.shared_files(identity, primary=datacenter.primary)
     yield manifests.create_state_secret(manifests.STATE_SECRET, datacenter, files)
 

@@ -86,6 +86,7 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
 
 
 def _apply(context: Context, datacenter: Datacenter) -> None:
+    shared_state.require_readable(context, datacenter)
     for manifest in create_manifests(context, datacenter):
         if manifests.needs_apply(manifest, _find(context, datacenter, manifest)):
             context.kube[datacenter.name].apply(manifest)
