@@ -167,7 +167,7 @@ def parse_answer(data: bytes, query: Any) -> tuple[Any, str]:
         return None, format_one_line(f"received an invalid DNS message: {type(error).__name__}")
     if answer.id != query.id:
         return None, "received an answer with a wrong ID"
-    is_cut = dns.flags.TC in answer.flags and dns.flags.QR in answer.flags and not answer.question
+    is_cut = answer.flags & dns.flags.TC and answer.flags & dns.flags.QR and not answer.question
     if not query.is_response(answer) and not (is_cut and answer.opcode() == query.opcode()):
         return None, "received an answer to a different question"
     return answer, ""
