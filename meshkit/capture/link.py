@@ -5,6 +5,7 @@ See https://www.tcpdump.org/linktypes.html.
 
 from __future__ import annotations
 
+from meshkit.capture import rare_links
 from meshkit.capture.packet import OUTGOING, Packet, Point
 from meshkit.capture.pcap_file import Frame
 
@@ -12,7 +13,7 @@ ETHERNET, LINUX_SLL, LINUX_SLL2, NFLOG = 1, 113, 276, 239
 HEADER_SIZES = {0: 4, 108: 4, 12: 0, 14: 0, 101: 0, 228: 0, 229: 0}
 """The link types that have only IP after a header of fixed size: BSD loopback and raw IP."""
 
-LINK_TYPES = frozenset({ETHERNET, LINUX_SLL, LINUX_SLL2, NFLOG, *HEADER_SIZES})
+LINK_TYPES = frozenset({ETHERNET, LINUX_SLL, LINUX_SLL2, NFLOG, *HEADER_SIZES, *rare_links.LINK_TYPES})
 IP_TYPES, VLAN_TYPES = (b"\x08\0", b"\x86\xdd"), (b"\x81\0", b"\x88\xa8", b"\x91\0")
 BRIDGED = b"\x65\x58"
 """The EtherType with which tunnels announce an Ethernet frame."""
@@ -36,6 +37,8 @@ def extract_packet(frame: Frame) -> Packet:
         begin, outgoing = _skip_tags(data, data[14:16], 16), int.from_bytes(data[:2]) == OUTGOING
     elif frame.link == LINUX_SLL2:
         begin, outgoing = _skip_tags(data, data[:2], 20), int.from_bytes(data[10:11]) == OUTGOING
+    elif frame.link in rare_links.LINK_TYPES:
+        begin = rare_links.find_ip(data, frame.link)
     else:
         begin = _skip_nflog(data) if frame.link == NFLOG else HEADER_SIZES.get(frame.link)
     size = max(frame.size, len(data))
@@ -54,7 +57,8 @@ def _describe_link(link: int, head: bytes) -> bytes:
         return head[: 6 + min(8, int.from_bytes(head[4:6]))] + head[14:]
     if link == LINUX_SLL2:
         return head[4:11] + head[20:]
-    return b"" if link == NFLOG else head
+    is_variable = link in (NFLOG, rare_links.RADIOTAP) or head[12:14] in rare_links.ETHER_TYPES
+    return b"" if is_variable else head
 
 
 def _skip_tags(data: bytes, kind: bytes, begin: int) -> int | None:
@@ -65,6 +69,9 @@ def _skip_tags(data: bytes, kind: bytes, begin: int) -> int | None:
         if kind not in VLAN_TYPES:
             break
         kind, begin = data[begin + 2 : begin + 4], begin + 4
+    if kind in rare_links.ETHER_TYPES:
+        inner = rare_links.find_ip(data[begin:], kind)
+        return None if inner is None else begin + inner
     return begin if kind in IP_TYPES else None
 
 

@@ -63,7 +63,7 @@ def _take_frames(capture: CaptureFile, name: str, session: CaptureSession) -> li
         notes.append("the file is cut short, so its last packet is missing")
     if unknown := ", ".join(map(str, sorted(links - link.LINK_TYPES)[:10])):
         if not links & link.LINK_TYPES:
-            hint = "use a capture with Ethernet, Linux cooked, loopback, NFLOG or raw IP packets"
+            hint = "use a capture with Ethernet, Linux cooked, loopback, NFLOG, PPP or raw IP packets"
             raise UsageError(f"{name}: unsupported link type {unknown}", hint=hint)
         notes.append(f"packets with the unsupported link type {unknown} count as not IP")
     return notes

@@ -45,6 +45,18 @@ def udp(port: int, content: bytes) -> bytes:
     return tunnel(17, struct.pack("!HHH2x", 50000, port, 8 + len(content)) + content)
 
 
+def ppp(packet: bytes) -> bytes:
+    return (b"\0\x57" if packet[0] >> 4 == 6 else b"\0\x21") + packet
+
+
+def pppoe(packet: bytes) -> bytes:
+    return bytes(12) + struct.pack("!HBBHH", 0x8864, 0x11, 0, 1, len(ppp(packet))) + ppp(packet)
+
+
+def radiotap(packet: bytes) -> bytes:
+    return b"\0\0\x08\0\0\0\0\0\x08\0" + bytes(22) + b"\xaa\xaa\3\0\0\0" + ethertype(packet) + packet
+
+
 def nflog(packet: bytes) -> bytes:
     family = 10 if packet[0] >> 4 == 6 else 2
     return struct.pack("<B3xHH4xHH", family, 8, 1, 4 + len(packet), 9) + pad(packet)
@@ -96,6 +108,11 @@ LINKS: dict[str, tuple[int, Callable[[bytes], bytes]]] = {
     "raw": (101, bytes),
     "macOS loopback": (0, lambda packet: struct.pack("<I", 30 if packet[0] >> 4 == 6 else 2) + packet),
     "NFLOG": (239, nflog),
+    "MPLS": (1, lambda packet: bytes(12) + b"\x88\x47\0\1\1\x40" + packet),
+    "PPP": (9, ppp),
+    "PPP in HDLC": (50, lambda packet: b"\xff\3" + ppp(packet)),
+    "PPPoE": (1, pppoe),
+    "Wi-Fi": (127, radiotap),
     "IP in IP": (228, lambda packet: tunnel(41 if packet[0] >> 4 == 6 else 4, packet)),
     "GRE": (101, lambda packet: tunnel(47, b"\x20\0" + ethertype(packet) + b"key!" + packet)),
     "VXLAN": (1, lambda packet: ethernet(udp(4789, b"\x08\0\0\0\0\0\1\0" + ethernet(packet)))),
