@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import urllib3
+from kubernetes import client
 
 from meshkit.backends import proxy, tls
 from meshkit.backends.credentials import Credential, Login, create_entry_error
@@ -90,13 +91,23 @@ class ApiServer:
 
 def create_pool(endpoint: Endpoint, context: ssl.SSLContext | None) -> urllib3.PoolManager:
     """Return a connection pool with an endpoint's proxy and a TLS context."""
-    options: dict[str, Any] = {"maxsize": IDLE_CONNECTIONS}
+    options = _get_connection_options(endpoint)
     if context:
-        options |= {"ssl_context": context, "cert_reqs": context.verify_mode}
-    if endpoint.server_name:
-        options["server_hostname"] = endpoint.server_name
+        options["ssl_context"] = context
     if endpoint.insecure:  # urllib3 would warn about each request
         warnings.filterwarnings("ignore", category=urllib3.exceptions.InsecureRequestWarning)
     if endpoint.proxy.startswith("https:"):
         options["proxy_ssl_context"] = tls.create_context(endpoint.ca, insecure=endpoint.insecure)
     return proxy.create_pool(endpoint.proxy, options) if endpoint.proxy else urllib3.PoolManager(**options)
+
+
+def _get_connection_options(endpoint: Endpoint) -> dict[str, Any]:
+    """Return the official client's options for connections, with TCP keepalives if its version has them."""
+    configuration = client.Configuration()
+    configuration.proxy = None  # its pools don't support all of kubectl's proxies
+    configuration.verify_ssl = not endpoint.insecure
+    configuration.tls_server_name = endpoint.server_name or None
+    configuration.connection_pool_maxsize = IDLE_CONNECTIONS
+    configuration.keep_alive = True
+    options = client.ApiClient(configuration).rest_client.pool_manager.connection_pool_kw
+    return {name: value for name, value in options.items() if value is not None}
