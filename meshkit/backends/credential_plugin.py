@@ -18,6 +18,7 @@ import threading
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -220,7 +221,7 @@ class PluginLogin:
             raise create_entry_error(context, "exec.apiVersion must be client.authentication.k8s.io/v1 or v1beta1")
         if any(not item.get("name") or "=" in item["name"] for item in spec.get("env", ())):
             raise create_entry_error(context, "a variable in exec.env has no valid name")
-        self._run = lambda: run_plugin(context, user, cluster, person=person)
+        self._run = partial(run_plugin, context, user, cluster, person=person)
         self._held: Credential | None = None
         self._asked = datetime.now(UTC)
 

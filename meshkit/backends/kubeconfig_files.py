@@ -124,7 +124,7 @@ def check(document: Any, path: str) -> dict[str, Any]:
 
 def _select(value: Any, shape: Any, path: str, where: str) -> Any:
     """Return the part of a value that ``shape`` describes. As in Go, null in a list is an empty value."""
-    kind = shape if isinstance(shape, type) else type(shape)
+    kind: Any = shape if isinstance(shape, type) else type(shape)
     if value is None:
         return kind()
     if not isinstance(value, kind):

@@ -33,5 +33,5 @@ def _load_parsers() -> dict[int | bytes, Callable[[bytes], Any]]:
     from scapy.contrib import mpls  # noqa: PLC0415 - importing the layers takes a second
     from scapy.layers import dot11, ppp  # noqa: PLC0415
 
-    links = {PPP: ppp.PPP, PPP_HDLC: ppp.PPP, RADIOTAP: dot11.RadioTap}
+    links: dict[int | bytes, Any] = {PPP: ppp.PPP, PPP_HDLC: ppp.PPP, RADIOTAP: dot11.RadioTap}
     return {**links, **dict(zip(ETHER_TYPES, (mpls.MPLS, ppp.PPPoE), strict=True))}
