@@ -43,6 +43,12 @@ Calls have shorter timeouts, and unreachable clusters are skipped in later steps
 than 10 s on an idle machine.
 """
 
+GRACE_S = 4.0
+"""The additional time in seconds for reading Consul, which has a shorter deadline of its own.
+
+On a busy machine, that deadline passes late. Giving up earlier would lose all data because one request hangs.
+"""
+
 MIN_STEP_S = 1.0
 """The minimum time in seconds for a step, even if previous steps used up the time."""
 
@@ -141,15 +147,19 @@ class Trace:
     def _read_clusters(self) -> tuple[PathEnd, PathEnd]:
         context = self.context
         calls: dict[tuple[str, str], Callable[[], Any]] = {}
+        views: dict[tuple[str, str], Callable[[], Any]] = {}
         for end, service in ((SOURCE, self.route.source), (DESTINATION, self.route.destination)):
             dc = self._get_datacenter(service)
             calls[end, API_SERVER] = partial(clusters.read_cluster, context, dc)
-            calls[end, CONSUL] = partial(control_plane.read_view, context, dc, service, self.route)
+            views[end, CONSUL] = partial(control_plane.read_view, context, dc, service, self.route)
             calls[end, TOKENS] = partial(clusters.find_unknown_tokens, context, dc)
             calls[end, SERVER_CA] = partial(clusters.get_ca_fingerprint, context, dc)
             calls[end, GOSSIP_KEY] = partial(clusters.get_gossip_digest, context, dc)
             calls[end, DNS_CONFIG] = partial(configuration.has_zone, context.kube[dc.name])
-        results, errors = self._call_until(READ_END_S, calls)
+        groups = {READ_END_S: calls, READ_END_S + GRACE_S: views}
+        outcomes, _ = call_all({end_s: partial(self._call_until, end_s, group) for end_s, group in groups.items()})
+        results = {key: result for found, _ in outcomes.values() for key, result in found.items()}
+        errors = {key: error for _, failed in outcomes.values() for key, error in failed.items()}
         for (end, name), error in errors.items():
             service = self.route.source if end == SOURCE else self.route.destination
             self.unavailable[DataSource(name, service.datacenter)] = error

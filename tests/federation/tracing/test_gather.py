@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
@@ -464,3 +465,17 @@ def test_trace_names_the_gateway_that_forwarded_the_request(shop: Shop) -> None:
 
     assert gateway
     assert gateway.pod == "second"
+
+
+def test_consul_view_that_ends_after_deadline_is_kept(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_view = gather.control_plane.read_view
+
+    def read_late(*arguments: Any) -> Any:
+        time.sleep(gather.MIN_STEP_S + 0.2)
+        return read_view(*arguments)
+
+    monkeypatch.setattr(gather, "READ_END_S", 0.0)
+    monkeypatch.setattr(gather, "GRACE_S", 600.0)
+    monkeypatch.setattr(gather.control_plane, "read_view", read_late)
+
+    assert shop.trace().source.consul is not None
