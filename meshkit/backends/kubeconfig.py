@@ -122,5 +122,5 @@ def _choose_login(context: str, cluster: Entry, user: Entry, *, person: bool) ->
             scope=context,
         )
     if provider != "oidc":
-        raise create_entry_error(context, "the user's auth-provider is unknown; kubectl supports only oidc")
+        raise create_entry_error(context, "the user's auth-provider is unknown; only oidc is supported")
     return static if static.get().header else OidcLogin(context, user, static.get())

@@ -186,7 +186,7 @@ def _claim(context: Context, identity: FederationIdentity) -> None:
                 raise MeshkitError(
                     f"another run has just added the cluster to federation {found.federation}",
                     hint="remove the cluster from that federation first: "
-                    f"meshkit leave --federation {shlex.join((found.federation, found.datacenter))}",
+                    f"meshkit leave --federation {shlex.quote(found.federation)} {shlex.quote(found.datacenter)}",
                     scope=dc.name,
                 ) from error
 

@@ -205,7 +205,7 @@ def _check_membership(cluster: ClusterFacts, state: State) -> Iterator[MeshkitEr
         yield MeshkitError(
             f"the cluster belongs to another federation named {marker.federation}",
             hint="remove the cluster from that federation first, on a machine that manages it: "
-            f"meshkit leave --federation {shlex.join((marker.federation, marker.datacenter))}",
+            f"meshkit leave --federation {shlex.quote(marker.federation)} {shlex.quote(marker.datacenter)}",
             scope=cluster.datacenter,
         )
     elif marker.ca_fingerprint not in {ca.fingerprint for ca in inspect.inspect_all(certificate)}:
