@@ -65,7 +65,8 @@ def loss(lab: Lab, third: str, tmp_path_factory: pytest.TempPathFactory) -> Iter
     passphrase.write_text("correct horse battery staple")
     mesh.meshkit("backup", str(found.backup), "--ca-passphrase-file", str(passphrase))
     yield found
-    mesh.meshkit("destroy", "--yes", check=False)
+    if mesh.meshkit("destroy", "--yes", check=False).returncode:  # a failed test has not recovered the primary
+        mesh.meshkit("destroy", "--yes", "--skip", primary, check=False)
     mesh.meshkit("lab", "down", f"{primary}-new", check=False)
     mesh.meshkit("lab", "up", primary, *STRICT)
 
