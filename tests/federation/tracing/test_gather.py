@@ -471,7 +471,7 @@ def test_consul_view_that_ends_after_deadline_is_kept(shop: Shop, monkeypatch: p
     read_view = gather.control_plane.read_view
 
     def read_late(*arguments: Any) -> Any:
-        time.sleep(gather.MIN_STEP_S + 0.2)
+        time.sleep(gather.MIN_STEP_S + 0.2)  # the deadline of the other calls uses the real clock
         return read_view(*arguments)
 
     monkeypatch.setattr(gather, "READ_END_S", 0.0)
