@@ -75,6 +75,11 @@ BROKEN = {
     },
     "egress policy": {
         "egress_policy_denies": lambda w: [w.policy("client", egress=[DNS, {"ports": [{"port": 80}]}]), url(w)],
+        "egress_policy_denies to proxy": lambda w: [
+            faults.use_proxy(w),
+            w.policy(w.source, egress=[DNS]),
+            "http://outside.test",
+        ],
         "egress_policy_denies to other cluster": lambda w: [w.policy("client", egress=[DNS]), w.remote()],
     },
     "network": {

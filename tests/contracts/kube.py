@@ -112,6 +112,8 @@ class KubeContract:
         assert _names(kube.list("ConfigMap", namespace, selector="app=contract")) == ["one", "two"]
         assert _names(kube.list("ConfigMap", namespace, selector="app=contract,item=two")) == ["two"]
         assert kube.list("ConfigMap", namespace, selector="app=other") == []
+        assert kube.list("ConfigMap", namespace, selector="app=contract,!item") == []
+        assert _names(kube.list("ConfigMap", namespace, selector="item,!other", fields="metadata.name!=one")) == ["two"]
         assert _names(kube.list("ConfigMap", namespace, fields="metadata.name=two")) == ["two"]
         assert _names(kube.list("ConfigMap", namespace, selector="item=one", fields="metadata.name=two")) == []
         assert {"one", "two"} <= set(_names(kube.list("ConfigMap", selector="app=contract")))

@@ -68,14 +68,18 @@ def matches(manifest: Manifest, selector: str, fields: str = "") -> bool:
     """
     for term in filter(None, fields.split(",")):
         path, _, wanted = term.partition("=")
-        if _field(manifest, path) != wanted:
+        if (_field(manifest, path.removesuffix("!")) == wanted) == path.endswith("!"):
             return False
     labels = manifest["metadata"].get("labels") or {}
     key, is_set, values = selector.partition(" in ")
     if is_set:
         return labels.get(key) in values.strip("()").split(", ")
-    pairs = (term.split("=", 1) for term in selector.replace("==", "=").split(",") if term)
-    return all(labels.get(pair[0]) == pair[1] if len(pair) > 1 else pair[0] in labels for pair in pairs)
+    return all(_has_label(labels, term) for term in selector.replace("==", "=").split(",") if term)
+
+
+def _has_label(labels: Manifest, term: str) -> bool:
+    key, equals, value = term.partition("=")
+    return labels.get(key) == value if equals else (key.removeprefix("!") in labels) != key.startswith("!")
 
 
 def _field(manifest: Manifest, path: str) -> Any:

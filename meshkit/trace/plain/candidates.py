@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.trace.hops import Hop
 from meshkit.trace.plain.evidence import MIN_SAMPLES, PlainEvidence, Variation
-from meshkit.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt
+from meshkit.trace.plain.pod.messages import REFUSED, RESET, TIMEOUT, Attempt
 
 Candidates = Iterator[tuple[Hop, str]]
 
@@ -103,7 +103,9 @@ def _list_for_response(e: PlainEvidence, failure: Attempt) -> Candidates:
     if "ALERT" in failure.error:
         yield "application", "the server requires a client certificate, another server name or other ciphers"
         return
-    if e.works or not any(each.statuses for each in e.inside.values()):
+    resets = sum(each.count("OutRsts") for each in e.inside.values())
+    is_own_reset = e.always_fails("response", RESET) and resets >= len(e.attempts) / 2
+    if e.works or is_own_reset or not any(each.statuses for each in e.inside.values()):
         if failure.error == TIMEOUT:
             yield "application", "the application needs more time than --timeout, or expects another protocol"
         else:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from http import HTTPStatus
@@ -88,6 +88,8 @@ class PlainEvidence:
     registry_only: str = ""
     departed: Sequence[str] = ()
     """Destination pods that terminated during the trace."""
+    exited: Mapping[str, str] = field(default_factory=dict)
+    """Destination pods whose application exited during the trace, each with a description of the exit."""
 
     attempts: list[Attempt] = field(default_factory=list)
     variations: dict[Variation, list[Attempt]] = field(default_factory=dict)

@@ -11,10 +11,11 @@ from meshkit.trace.cause import render_page
 from meshkit.trace.hops import PLAIN_HOPS
 from meshkit.trace.plain.arguments import Target
 from meshkit.trace.plain.causes import PLAIN_CAUSES
+from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.diagnosis import diagnose
 from meshkit.trace.plain.evidence import Inside, PlainEvidence, Variation
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck
-from meshkit.trace.plain.pod.messages import NXDOMAIN, REFUSED, RESET, TIMEOUT, Attempt, Lookup
+from meshkit.trace.plain.pod.messages import NO_ROUTE, NXDOMAIN, REFUSED, RESET, TIMEOUT, Attempt, Lookup
 from meshkit.trace.plain.sidecars import choose_user
 from meshkit.trace.plain.sockets import Sockets, parse_sockets
 
@@ -157,3 +158,50 @@ def test_dead_first_name_server_is_not_blamed_on_dns_pods():
     found = judge(GOOD, lookups=[lookup] * 3)
     assert "first name server 10.9.9.9" in found.cause.fix
     assert found.other_findings == ()
+
+
+@pytest.mark.parametrize(("last", "code"), [("*", "port_filtered"), (ENDPOINT.address, None)])
+def test_port_that_load_balancer_forwards_is_not_filtered(last, code):
+    leg = Leg(replace(BACKEND, context="aks", entrance="load balancer", service={"metadata": {}}))
+    found = judge(DROPPED, first=leg, routers=["10.0.0.254", last], variations={Variation.OTHER_PORT: [GOOD]})
+    assert (found.cause and found.cause.code) == code
+
+
+def test_pod_without_route_to_name_server_is_not_blamed_on_firewall():
+    found = judge(lookups=[Lookup(error=NO_ROUTE, names=["api"], servers=["10.1.0.10"])])
+    assert (found.first_broken, found.cause.code) == ("dns", "no_route")
+
+
+def test_route_is_missing_inside_cluster_only_if_pods_are_unreachable_too():
+    failed, leg = replace(DROPPED, error=NO_ROUTE), Leg(replace(BACKEND, entrance="cluster IP"))
+    assert judge(failed, first=leg, direct={ENDPOINT: [failed, DROPPED]}).cause.code == "no_route"
+    assert judge(failed, first=leg, direct={ENDPOINT: [GOOD]}).cause.code == "service_not_forwarded"
+
+
+@pytest.mark.parametrize(("error", "code"), [(NXDOMAIN, "dns_name_unknown"), ("SERVFAIL", "dns_server_error")])
+def test_service_without_record_is_not_blamed_on_upstream_server(error, code):
+    lookups = [Lookup(error="SERVFAIL", names=["api"])]
+    assert judge(lookups=lookups, cluster_lookup=Lookup(error=error), is_cluster_name=True).cause.code == code
+
+
+def test_reset_by_destination_pod_points_to_application():
+    before, after = (Sockets(frozenset(), frozenset(), {"OutRsts": count}) for count in (0, 4))
+    resets = [Attempt("", "response", RESET)] * 4
+    assert judge(*resets, inside={ENDPOINT: Inside(before, after, {200})}).first_broken == "application"
+    assert judge(*resets, inside={ENDPOINT: Inside(before, before, {200})}).first_broken == "network"
+
+
+def test_exit_of_application_explains_missing_listener():
+    found = judge(replace(DROPPED, error=REFUSED), inside=DEAF, exited={"web": "container main exited"})
+    assert found.cause.code == "destination_terminated"
+    assert judge(replace(GOOD, status=500), exited={"web": "container main exited"}).cause.code == "response_error"
+
+
+def test_only_new_exit_of_serving_container_counts():
+    def create_pod(name, state):
+        ended = {"terminated": {"exitCode": 137, "reason": "OOMKilled"}}
+        return POD | {"status": {"containerStatuses": [{"name": name, state: ended}]}}
+
+    assert describe_exit(POD, create_pod("main", "state"), 80) == "container main exited with code 137 (OOMKilled)"
+    assert not describe_exit(create_pod("main", "state"), create_pod("main", "lastState"), 80)
+    assert not describe_exit(POD, create_pod("logs", "state"), 80)

@@ -31,7 +31,8 @@ def _has_no_response(e: PlainEvidence) -> bool:
 
 def _is_unknown(e: PlainEvidence) -> bool:
     """Return whether the name doesn't exist. Upstream servers don't matter for the name of a Service."""
-    errors = (NXDOMAIN, NO_DATA, *(SERVER_ERRORS if e.is_cluster_name and not e.first.backend else ()))
+    is_missing = not e.first.backend or (e.cluster_lookup and e.cluster_lookup.error == NXDOMAIN)
+    errors = (NXDOMAIN, NO_DATA, *(SERVER_ERRORS if e.is_cluster_name and is_missing else ()))
     return bool(e.failed_lookup and e.failed_lookup.error in errors) and not _cluster_resolves(e)
 
 

@@ -67,13 +67,20 @@ def _detect_address_not_routed(e: PlainEvidence) -> Detections:
     "no_route",
     "a node or router reports that it can't reach the address",
     symptom='connections fail with "network is unreachable" or "no route to host"',
-    evidence="an ICMP error ends each connection; firewalls that reject packets can send the same error",
+    evidence="the pod has no route, or an ICMP error ends each connection; "
+    "firewalls that reject packets can send the same error",
     fix="check the address, then the routes and reject rules of the nodes, the network and the VPN",
     severity="suspected",
 )
 def _detect_no_route(e: PlainEvidence) -> Detections:
+    if e.failed_lookup and e.failed_lookup.error == NO_ROUTE:
+        fix = "check the pod's routes, the network plugin on node {node}, and the name server's address"
+        yield Detection(f"the pod has no route to name server {', '.join(e.failed_lookup.servers)}", hop="dns", fix=fix)
     is_reached = e.arrives or _has_other_port(e)
-    if e.is_remote and e.always_fails("connect", NO_ROUTE, NO_HOST) and not is_reached and e.leg.is_allowed:
+    direct = {attempt.error for each, found in e.direct.items() if each.pod for attempt in found}
+    # Inside a cluster, a Service without rules causes the same error, but its pods respond. Nodes limit ICMP errors.
+    needs_route = e.is_remote or (direct and direct <= {NO_ROUTE, TIMEOUT} and e.always_fails("connect", NO_ROUTE))
+    if needs_route and e.always_fails("connect", NO_ROUTE, NO_HOST) and not is_reached and e.leg.is_allowed:
         last = f"; the last router is {e.routers[-1]}" if e.routers else ""
         yield Detection(f"{e.addresses[0]}: {e.failure}{last}")
 
@@ -111,8 +118,8 @@ def _detect_replies_lost(e: PlainEvidence) -> Detections:
     severity="suspected",
 )
 def _detect_port_filtered(e: PlainEvidence) -> Detections:
-    if not _has_other_port(e) or not _is_unexplained(e) or (not e.backend and e.addresses[0] in e.routers):
-        return  # an address that forwards the packets can be a node of a cluster with NetworkPolicies
+    if not _has_other_port(e) or not _is_unexplained(e) or e.addresses[0] in e.routers:
+        return  # an address that forwards this port can have outdated targets, or NetworkPolicies behind it
     if e.always_fails("connect", TIMEOUT) or (e.always_fails("connect", NO_HOST) and not e.arrives):
         text = f"port {e.target.port} of {e.addresses[0]} fails ({e.failure}), and another port responds"
         text += f"; routers: {' '.join(e.routers)}" if e.routers else ""

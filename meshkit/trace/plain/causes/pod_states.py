@@ -1,8 +1,10 @@
-"""Describe why a pod is not ready."""
+"""Describe why a pod is not ready, or why its application exited."""
 
 from __future__ import annotations
 
-from meshkit.kubernetes import Manifest, get_condition, get_value
+from meshkit.fleet.pod_problems import get_container_statuses
+from meshkit.kubernetes import Manifest, get_condition, get_containers, get_value
+from meshkit.trace.plain.sidecars import get_application
 
 
 def describe_state(pod: Manifest) -> str:
@@ -17,6 +19,17 @@ def describe_state(pod: Manifest) -> str:
             return f"has the unready container {status['name']}: {', '.join(reasons)}"
     messages = (get_condition(pod, kind).get("message") for kind in ("PodScheduled", "Ready"))
     return f"is {pod['status']['phase']}: {next(filter(None, messages), 'not ready')}"
+
+
+def describe_exit(before: Manifest, after: Manifest, port: int) -> str:
+    """Return how the container that serves a port exited between two snapshots of its pod, or an empty string."""
+    owners = (c for c in get_containers(before) if any(p["containerPort"] == port for p in c.get("ports") or ()))
+    name = next(owners, get_application(before))["name"]
+    old, new = (next((s for s in get_container_statuses(pod) if s["name"] == name), {}) for pod in (before, after))
+    ended = get_value(new, "state.terminated") or get_value(new, "lastState.terminated")
+    if not ended or ended in (get_value(old, "state.terminated"), get_value(old, "lastState.terminated")):
+        return ""
+    return f"container {name} exited with code {ended['exitCode']} ({ended.get('reason')})"
 
 
 def _get_reason(pod: Manifest, status: Manifest) -> str:

@@ -44,13 +44,17 @@ def _detect_destination_not_ready(e: PlainEvidence) -> Detections:
 @CAUSES.add(
     "destination_terminated",
     "requests fail while destination pods terminate",
-    symptom="some requests fail during each rollout",
-    evidence="a pod that was ready terminated when the requests failed",
+    symptom="some requests fail during each rollout, or when the application crashes",
+    evidence="a pod that was ready terminated when the requests failed, or its application exited",
     fix="let the pods serve for some seconds after their deletion, for example with a preStop sleep",
 )
 def _detect_destination_terminated(e: PlainEvidence) -> Detections:
     if e.departed and e.works and e.failure and (e.failure.error or e.may_not_connect):
         yield Detection(f"{e.describe_failures()} while pod {', '.join(e.departed[:3])} terminated")
+    elif e.exited and e.failure and (e.failure.error or e.may_not_connect):
+        pod, how = next(iter(e.exited.items()))
+        fix = "check the memory limit, the liveness probe and the last exit: {kubectl} describe pod {pod}"
+        yield Detection(f"{e.describe_failures()}; in pod {pod}, {how}", fix=fix, names={"pod": pod})
 
 
 @CAUSES.add(

@@ -121,7 +121,7 @@ def _detect_service_endpoint_dead(e: PlainEvidence) -> Detections:
     "the source's node doesn't forward the Service's address to its current pods",
     symptom="the pods work, but the Service doesn't",
     evidence="connections to the cluster IP fail, and all connections to the endpoints succeed",
-    fix="check kube-proxy or its replacement, and the firewall on node {node}: "
+    fix="check kube-proxy or its replacement, and the firewalls of the source pod and of node {node}: "
     "{kubectl_all} -n kube-system get pods -o wide",
     severity="suspected",
 )

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from http import HTTPStatus
 
-from meshkit.backends.base import Manifest
+from meshkit.backends.base import Kube, Manifest
 from meshkit.errors import MeshkitError
 from meshkit.events import Note, Progress
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import get_name
 from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, encode_path, is_address
+from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.collect import backends, experiments, schemes, source
 from meshkit.trace.plain.collect.access import Access, open_access
 from meshkit.trace.plain.collect.agent import Agent
@@ -22,10 +24,13 @@ from meshkit.trace.plain.collect.objects import Objects
 from meshkit.trace.plain.diagnosis import diagnose
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Backend
-from meshkit.trace.plain.pod.messages import Attempt, Lookup, Question, Request
+from meshkit.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt, Lookup, Question, Request
 from meshkit.trace.result import Diagnosis
 
 WATCH_PAUSE_S, REFRESH_S = 0.2, 60.0
+EXIT_POLLS, EXIT_PAUSE_S = 6, 0.5
+"""The kubelet lists containers once a second, so the status of a pod shows an exit after a delay."""
+
 PROXY_REFUSALS = (HTTPStatus.FORBIDDEN, HTTPStatus.PROXY_AUTHENTICATION_REQUIRED)
 
 
@@ -47,7 +52,7 @@ class Tracer:
         began = clock.monotonic()
         pod = source.find_pod(kube, self.source, self.options.image)
         self._find_target(self._open_clusters({}))
-        with open_access(self.session, kube, pod, self.options, self.confirm) as access:
+        with open_access(self.session, kube, pod, self.options, self.confirm) as access, explain_loss(kube, pod):
             evidence = self._collect(pod, access)
             if self.options.watch_s and access.agent:
                 evidence = self._watch(evidence, access, access.agent)
@@ -88,8 +93,19 @@ class Tracer:
         if not evidence.works or (named and evidence.is_remote and not named.is_external):
             survey.read_surroundings()
         if evidence.failures:
-            evidence.departed = self._find_departed(evidence.backend)
-        return evidence
+            self.read_ended(evidence)
+        return find_denied_proxy(evidence, clusters) or evidence
+
+    def read_ended(self, evidence: PlainEvidence) -> None:
+        """Add the pods and applications that ended. If an open port has closed, wait for the kubelet's report."""
+        attempts = evidence.attempts
+        has_closed = attempts[-1].error == REFUSED and any(each.stage != "connect" for each in attempts)
+        evidence.departed, evidence.exited = self._find_ended(evidence.backend)
+        for _ in range(EXIT_POLLS if has_closed and evidence.inside else 0):
+            if evidence.departed or evidence.exited:
+                return
+            self.session.clock.sleep(EXIT_PAUSE_S)
+            evidence.departed, evidence.exited = self._find_ended(evidence.backend)
 
     def _try_proxy(self, evidence: PlainEvidence, home: Objects, agent: Agent) -> bool:
         """Send the request through the pod's HTTP proxy, if it has one. Return whether that succeeded."""
@@ -116,15 +132,21 @@ class Tracer:
         experiments.repeat(evidence, agent, request)
         return True
 
-    def _find_departed(self, backend: Backend | None) -> list[str]:
-        """Return the pods of an earlier snapshot that are now terminating or gone."""
+    def _find_ended(self, backend: Backend | None) -> tuple[list[str], dict[str, str]]:
+        """Return the pods of an earlier snapshot that are now terminating or gone, and the exits in the others."""
         if not backend or not backend.spec.get("selector"):
-            return []
+            return [], {}
         objects = Objects(self.session.kube[backend.context], backend.namespace, {})
         if (pods := objects.list_pods(backend.namespace, backend.spec["selector"])) is None:
-            return []
-        staying = {pod["metadata"]["uid"] for pod in pods if "deletionTimestamp" not in pod["metadata"]}
-        return [get_name(each.pod) for each in backend.ready if each.pod and each.pod["metadata"]["uid"] not in staying]
+            return [], {}
+        staying = {pod["metadata"]["uid"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+        departed, exited = [], {}
+        for before, port in [(each.pod, each.port) for each in backend.ready if each.pod]:
+            if not (after := staying.get(before["metadata"]["uid"])):
+                departed.append(get_name(before))
+            elif how := describe_exit(before, after, port):
+                exited[get_name(before)] = how
+        return departed, exited
 
     def _watch(self, evidence: PlainEvidence, access: Access, agent: Agent) -> PlainEvidence:
         clock, is_first = self.session.clock, True
@@ -135,12 +157,14 @@ class Tracer:
             seen = self._await_failure(evidence, agent, self._request, min(end, clock.monotonic() + REFRESH_S))
             if not seen and clock.monotonic() >= end:
                 break
-            departed = self._find_departed(evidence.backend) if seen else []
+            earlier = evidence.backend
+            departed = self._find_ended(earlier)[0] if seen else []
             if seen:
                 self.session.observe(Note(f"the path failed at {clock.now():%H:%M:%S} UTC"))
             evidence, is_first = self._collect(evidence.pod, access, seen), False
             if seen:
                 evidence.departed = departed or evidence.departed
+                evidence.exited = evidence.exited or self._find_ended(earlier)[1]
                 break
         return evidence
 
@@ -157,3 +181,32 @@ class Tracer:
                 return attempt
             self.session.clock.sleep(WATCH_PAUSE_S)
         return None
+
+
+@contextmanager
+def explain_loss(kube: Kube, pod: Manifest) -> Iterator[None]:
+    """Replace an error in the block with a clear one if the source pod was deleted meanwhile."""
+    try:
+        yield
+    except MeshkitError as error:
+        namespace, name = pod["metadata"]["namespace"], get_name(pod)
+        current = Objects(kube, namespace, {}).get("Pod", name, namespace)
+        metadata = (current or {}).get("metadata", {})
+        if current is None or (metadata.get("uid") == pod["metadata"]["uid"] and "deletionTimestamp" not in metadata):
+            raise
+        text = f"source pod {namespace}/{name} was deleted during the trace"
+        raise MeshkitError(text, hint="run the trace again to use the new pod", scope=kube.context) from error
+
+
+def find_denied_proxy(evidence: PlainEvidence, clusters: list[Objects]) -> PlainEvidence | None:
+    """Return the evidence of the path to the pod's HTTP proxy, if a NetworkPolicy blocks that path."""
+    attempt = evidence.proxied
+    if not attempt or evidence.works or (attempt.stage, attempt.error) != ("connect", TIMEOUT):
+        return None
+    target = Target(attempt.address, int(evidence.proxy.rpartition(":")[2]), "tcp")
+    found = PlainEvidence(evidence.title, evidence.context, evidence.pod, target, evidence.options, evidence.via)
+    found.start_s, found.proxy, found.scheme = evidence.start_s, evidence.proxy, target.scheme
+    found.addresses, found.attempts = [attempt.address], [attempt]
+    found.unavailable = evidence.unavailable | {"the path behind the proxy": "the hops lead only to the proxy"}
+    Survey(found, clusters, None).read_path(None)
+    return found if "denied" in (found.first.egress.verdict, found.first.ingress.verdict) else None
