@@ -271,7 +271,9 @@ def test_state_is_encrypted_with_passphrase(sandbox):
     up(sandbox, **passphrase)
     assert "encrypted_data" in json.loads(next(sandbox.folder.rglob("terraform.tfstate")).read_text())
     for wrong in ("", "another long passphrase"):
-        assert "can't decrypt the state" in sandbox.run(*UP, code=1, MESHKIT_STATE_PASSPHRASE=wrong)
+        for command in (UP, DOWN):
+            assert "can't decrypt the state\n" in sandbox.run(*command, code=1, MESHKIT_STATE_PASSPHRASE=wrong)
+    assert up(sandbox, **passphrase)["action"] == "keep"
     remove(sandbox, **passphrase)
 
 

@@ -103,6 +103,11 @@ def plan_removal(described: MeshFile, inventory: Inventory, names: Sequence[str]
 
 def remove(caller: Caller, provisioner: Provisioner, removal: Removal, *, force: bool) -> list[str]:
     """Update the federation, delete the clusters, and return what stays in the clouds."""
+    try:
+        provisioner.check_access(() if force else removal.clusters)
+    except MeshkitError as error:
+        error.add_note("nothing was deleted. To delete as much as possible anyway, add --force")
+        raise
     provisioner.mark_for_deletion(removal.clusters)
     try:
         if removal.found:

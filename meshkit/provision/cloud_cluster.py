@@ -71,6 +71,13 @@ class CloudCluster:
         contexts.wait_for_nodes(contexts.connect(self._inventory, self._record, access, self._timeout_s), self._record)
         self._save(replace(self._inventory.clusters[self._record.name], run="finished"))
 
+    def check_access(self) -> None:
+        """Read the state, and get a token for the cluster if it has an API server."""
+        self._initialize(self._record)
+        self._check(self._workspace.run("output", "-json"))
+        if self._record.access:
+            contexts.check_login(self._record)
+
     def delete(self, *, force: bool) -> tuple[str, ...]:
         """Delete the cluster with its load balancers and volumes. Return what stays in the cloud."""
         self._open(self._record)
@@ -92,12 +99,15 @@ class CloudCluster:
         self._inventory.forget(self._record)
         return self._record.leftovers
 
-    def _open(self, stored: Record) -> None:
-        """Prepare the workspace. Complete its state with the settings of the run that left it incomplete."""
+    def _initialize(self, stored: Record) -> None:
         self._workspace.configure(configuration.create_files(stored))
         self._report("installing the provider")
         with _installing[stored.spec.cloud]:
             self._check(self._workspace.initialize())
+
+    def _open(self, stored: Record) -> None:
+        """Prepare the workspace. Complete its state with the settings of the run that left it incomplete."""
+        self._initialize(stored)
         state = self._workspace.path / "terraform.tfstate"
         is_lost = stored.access and not self._workspace.backend and not (state.exists() and state.stat().st_size)
         if is_lost:

@@ -64,6 +64,10 @@ class CloudProvider:
 
         self._each([plan.record for plan in plans], apply)
 
+    def check_access(self, records: Sequence[Record]) -> None:
+        """Check the state and the login of each cluster."""
+        self._each(records, lambda record: self._open(record).check_access())
+
     def delete(self, records: Sequence[Record], *, force: bool) -> list[str]:
         """Delete clusters and return what stays in the clouds. If one fails, the others finish."""
         clock, observe = self.inventory.clock, self.inventory.observe

@@ -33,12 +33,10 @@ DENIED = r"AccessDenied|UnauthorizedOperation|AuthorizationFailed|Required .{1,8
 REFUSED = re.compile(f"{DISABLED}|{UNREGISTERED}|{DENIED}")
 """Errors of a service that the login can't use."""
 
+ENCRYPTED = re.compile(r"decryption failed|is encrypted|encrypted payload")
+"""Errors for a wrong passphrase. Their texts are not quoted, because they advise a migration of the state."""
+
 CAUSES = (
-    (
-        r"decryption failed|is encrypted|encrypted payload",
-        "can't decrypt the state",
-        f"set {PASSPHRASE} to the passphrase of the earlier runs",
-    ),
     (
         (
             r"failed to refresh cached credentials|No valid credential sources|ExpiredToken|InvalidClientTokenId"
@@ -65,6 +63,11 @@ CAUSES = (
         ),
         "a quota of the account is too low",
         "request a higher quota in the cloud's console, or use fewer nodes or another size",
+    ),
+    (
+        r"Unknown region|was not found in the list of supported Azure Locations",
+        "the cloud doesn't offer this region",
+        "correct the datacenter's key region",
     ),
     (
         r"not eligible for Free Tier",
@@ -123,6 +126,9 @@ def check(done: Transcript, cloud: str = "") -> Transcript:
         unlock = shlex.join([done.program, f"-chdir={done.log.parent}", "force-unlock", done.lock[0]])
         hint = f"wait until that run ends. If it was killed, release the lock: {unlock}"
         raise MeshkitError(f"a run of {done.lock[1]} has locked the state", hint=hint, scope=done.scope)
+    if ENCRYPTED.search(done.problem):
+        hint = f"set {PASSPHRASE} to the passphrase of the earlier runs"
+        raise MeshkitError("can't decrypt the state", hint=hint, scope=done.scope)
     for pattern, text, hint in CAUSES:
         if found := re.search(f"(?:{pattern}).*", done.problem):
             login = CLOUDS[cloud].login if cloud else "use the login command of the back end's cloud"

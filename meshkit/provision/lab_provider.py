@@ -49,15 +49,23 @@ class LabProvider:
         traffic = SettingsChange(firewall=True)
         lab.up(names, link, self.inventory.observe, creator=self.inventory.federation, traffic=traffic)
 
+    def check_access(self, records: Sequence[Record]) -> None:
+        """Raise MeshkitError unless the user is root, if the lab still has one of the clusters."""
+        if self._find_own(records):
+            preflight.require_root()
+
     def delete(self, records: Sequence[Record], *, force: bool) -> list[str]:
         """Delete clusters. Their load balancers and volumes end with them."""
         del force
-        own = {node.name for node in cluster_registry.list_clusters() if node.creator == self.inventory.federation}
-        if names := [record.name for record in records if record.name in own]:
+        if names := self._find_own(records):
             lab.down(names, self.inventory.observe)
         for record in records:
             self.inventory.forget(record)
         return []
+
+    def _find_own(self, records: Sequence[Record]) -> list[str]:
+        own = {node.name for node in cluster_registry.list_clusters() if node.creator == self.inventory.federation}
+        return [record.name for record in records if record.name in own]
 
     def _install_tools(self) -> None:
         """Install missing Debian packages and the lab's tools at the same time."""

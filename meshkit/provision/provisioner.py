@@ -29,6 +29,9 @@ class Provider(Protocol):
     def apply(self, plans: Sequence[Plan]) -> None:
         """Create or update the clusters, and add their contexts to the kubeconfig."""
 
+    def check_access(self, records: Sequence[Record]) -> None:
+        """Raise MeshkitError if the login or the state that a deletion needs is unusable."""
+
     def delete(self, records: Sequence[Record], *, force: bool) -> list[str]:
         """Delete the clusters and their contexts. Return what could not be deleted with them."""
 
@@ -65,6 +68,12 @@ class Provisioner:
         if any(plan.old for plan in plans_for_peers.values()):
             raise MeshkitError("a cluster has changed since the plan", hint="run the command again to see the new plan")
         self._apply(plans_for_peers)
+
+    def check_access(self, names: Iterable[str]) -> None:
+        """Raise MeshkitError if the deletion of an intact cluster would fail halfway, and leave it unusable."""
+        records = (self.inventory.clusters[name] for name in names)
+        for provider, intact in self._group(each for each in records if not each.removal):
+            provider.check_access(intact)
 
     def mark_for_deletion(self, names: Iterable[str]) -> None:
         """Record that clusters are no longer usable, so that ``up`` doesn't take them for intact."""

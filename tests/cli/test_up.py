@@ -22,6 +22,7 @@ class FakeClouds:
 
     def __init__(self, world):
         self.world, self.existing, self.leftovers, self.is_stuck = world, {}, (), False
+        self.logged_out = set()
 
 
 class FakeCluster:
@@ -40,6 +41,10 @@ class FakeCluster:
     def apply(self):
         self.clouds.existing[self.record.cloud_name] = self.record
         contexts.add(self.inventory, replace(self.record, access=Access("https://127.0.0.1", "", ["x"], ["192.0.2.1"])))
+
+    def check_access(self):
+        if self.record.name in self.clouds.logged_out:
+            raise MeshkitError("the login has expired")
 
     def delete(self, **_):
         if self.clouds.is_stuck:
@@ -168,6 +173,16 @@ def test_up_does_not_use_half_deleted_clusters(run, clouds):
     assert "its deletion has begun" in run("up --yes", 2)
     run("up --yes --allow-delete aks --allow-delete eks")
     assert old.isdisjoint(clouds.existing)
+
+
+def test_down_without_access_leaves_all_clusters_usable(run, clouds):
+    run("up --yes")
+    clouds.logged_out = {"eks"}
+    assert "nothing was deleted" in run("down --yes", 1)
+    again = json.loads(run("up -o json"))
+    assert ([each["action"] for each in again["clusters"]], again["changes"]) == (["keep", "keep"], [])
+    run("down --yes --force")
+    assert clouds.existing == {}
 
 
 def test_state_cannot_move(run):

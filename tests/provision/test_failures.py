@@ -26,6 +26,9 @@ from meshkit.provision.transcript import Transcript
         ("gcp", "Current errors: [GCE_STOCKOUT]", "another size"),  # GoogleCloudPlatform/cluster-toolkit#6278
         ("gcp", "ZONE_RESOURCE_POOL_EXHAUSTED_WITH_DETAILS", "another size"),  # kubernetes/k8s.io#9834
         ("aws", "The specified access entry resource is already in use", "import"),  # aws/eks-distro#2805
+        ("gcp", "Resource precondition failed: Unknown region us-east9.", "key region"),
+        ("azure", '"westeurop" was not found in the list of supported Azure Locations', "key region"),
+        ("gcp", "decryption failed for all provided methods", "MESHKIT_STATE_PASSPHRASE"),
         ("gcp", "userRateLimitExceeded", "whole log"),
         ("aws", "RequestLimitExceeded", "whole log"),
     ],
