@@ -89,7 +89,7 @@ def _find_clusters(caller: Caller, app: App) -> Candidates:
     if not clusters:
         raise UsageError(
             f"no cluster has the tags {', '.join(app.tags)}" if app.tags else "found no cluster",
-            "list the clusters in app.yaml, or add their tags to ~/.config/meshkit/tags.yaml",
+            f"list the clusters in app.yaml, or add their tags to {tags.get_file()}",
         )
     session = Session(
         clusters=clusters,
@@ -107,6 +107,8 @@ def _place(caller: Caller, release: Release, found: Candidates) -> list[PlainClu
         raise UsageError(
             f"can't render release {release.name}, because its placement needs measurements", "remove free and near"
         )
+    for word in release.values_by_tag:
+        found.require_match(word, "valuesByTag", release)
     if ignored := sorted(release.model_fields_set & {"checks", "expose", "rollout"}):
         caller.observe(Note(f"release {release.name}: only meshkit deploy uses {', '.join(ignored)}"))
     return list(map(found.session.get_cluster, placement.place(release, found, (), lambda *_: {})[0]))
@@ -134,6 +136,5 @@ def _get_source(release: Release, chart: ChartArchive) -> ChartSource:
 def is_app_file(path: str) -> bool:
     """Return whether a regular file is an app.yaml rather than a mesh.yaml."""
     with suppress(UsageError, OSError):
-        data = Path(path).is_file() and file.read(path, "")[1].data
-        return isinstance(data, dict) and "releases" in data and "datacenters" not in data
+        return Path(path).is_file() and file.is_app_yaml(file.read(path, "")[1].data)
     return False

@@ -6,7 +6,9 @@ import inspect
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import MISSING, fields, is_dataclass
+from difflib import get_close_matches
 from functools import partial, wraps
+from itertools import takewhile
 from typing import Any, get_type_hints
 
 import typer
@@ -88,9 +90,15 @@ class DefaultGroup(Group):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. Insert the first subcommand if the subcommand is missing."""
-        if args and args[0] not in (*self.commands, *ctx.help_option_names):
+        if args and args[0] not in (*self.commands, *ctx.help_option_names) and not self._is_misspelled(args):
             args = [next(iter(self.commands)), *args]
         return super().parse_args(ctx, args)
+
+    def _is_misspelled(self, args: list[str]) -> bool:
+        """Return whether the first word resembles a subcommand, and the first subcommand can't take all the words."""
+        words = list(takewhile(lambda each: not each.startswith("-"), args))
+        sizes = [each.nargs for each in next(iter(self.commands.values())).params if each.param_type_name == "argument"]
+        return -1 not in sizes and len(words) > sum(sizes) and bool(get_close_matches(args[0], self.commands))
 
 
 class App(typer.Typer):

@@ -37,6 +37,11 @@ def read(
     return name, found
 
 
+def is_app_yaml(data: object) -> bool:
+    """Return whether the content of a file is that of an app.yaml rather than a mesh.yaml."""
+    return isinstance(data, dict) and "releases" in data and "datacenters" not in data
+
+
 def create_error(name: str, found: Document, problems: Sequence[Problem], example: str) -> UsageError:
     """Return one error for all problems of a file, with their lines and keys."""
     return create_usage_error(name, sorted(problems, key=found.line), partial(format_problem, name, found), example)

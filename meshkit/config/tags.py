@@ -15,10 +15,15 @@ _FORM = "pass NAME=VALUE, or NAME for any value: --tag env=prod"
 _EXAMPLE = "write one line for each context, such as prod-eu: {env: prod, team: payments}"
 
 
+def get_file() -> Path:
+    """Return the path of tags.yaml, which need not exist."""
+    default = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "meshkit"
+    return Path(os.environ.get("MESHKIT_CONFIG_DIR") or default) / "tags.yaml"
+
+
 def load() -> Mapping[str, Mapping[str, str]]:
     """Return the tags in tags.yaml by context. Raise UsageError if the file exists and is invalid."""
-    default = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "meshkit"
-    path = Path(os.environ.get("MESHKIT_CONFIG_DIR") or default) / "tags.yaml"
+    path = get_file()
     if not os.path.exists(path):  # noqa: PTH110 - Path.exists raises an error if a parent directory is private
         return {}
     name, read = file.read(path, _EXAMPLE, can_be_empty=True)

@@ -56,6 +56,12 @@ class Candidates:
             return has_tags(cluster.tags, parse_selectors(word.split(",")))
         return word in ("*", cluster.name) or self.find_context(word, key) == cluster.context
 
+    def require_match(self, word: str, key: str, release: Release) -> None:
+        """Raise UsageError if a word under a key of a release matches no reachable cluster."""
+        if not any(self.matches(word, each, key) for each in self.session.clusters):
+            hint = "correct or remove it. To list the clusters with their tags, run: meshkit discover"
+            raise UsageError(f"{key}: {word} matches no cluster of release {release.name}", hint)
+
     def get_values(self, release: Release, cluster: PlainCluster) -> release_values.Values:
         """Return a cluster's values with their placeholders: those for all clusters, by tag, and by cluster."""
         by_tag = (

@@ -137,7 +137,7 @@ def _choose(release: Release, eligible: Sequence[PlainCluster], members: Collect
 
 def _explain(findings: Sequence[Finding], *, is_chosen: bool, is_member: bool) -> str:
     if is_chosen:
-        return ", ".join([*(each.text for each in findings), *(["has the release"] if is_member else ())]) or "selected"
+        return ", ".join([*(each.text for each in findings), *(["chosen earlier"] if is_member else ())]) or "selected"
     return ", ".join(each.text for each in findings if not each.is_met) or "enough other clusters"
 
 

@@ -84,11 +84,9 @@ class Planner:
         words += [("rollout.waves", each) for wave in release.rollout.waves for each in wave]
         knows_all = not (self.is_narrowed or self.found.selection.unreachable)
         for key, word in words:
-            matched = {each.name for each in self.found.session.clusters if self.found.matches(word, each, key)}
-            if knows_all and not matched:
-                hint = "correct or remove it. To list the clusters with their tags, run: meshkit discover"
-                raise UsageError(f"{key}: {word} matches no cluster of release {release.name}", hint)
-            if matched.isdisjoint(each.name for each in chosen):
+            if knows_all:
+                self.found.require_match(word, key, release)
+            if not any(self.found.matches(word, each, key) for each in chosen):
                 self.found.session.observe(Note(f"{key}: {word} matches no chosen cluster of release {release.name}"))
 
     def _create_target(

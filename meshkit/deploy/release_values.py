@@ -12,7 +12,7 @@ from functools import partial, reduce
 from pathlib import Path
 from typing import Any
 
-from meshkit.config import file
+from meshkit.config import file, tags
 from meshkit.config.helm_values import merge
 from meshkit.config.problem import Problem
 from meshkit.errors import MeshkitError, UsageError
@@ -135,6 +135,6 @@ def _look_up(cluster: PlainCluster, found: re.Match[str]) -> str:
             "use cluster.name, cluster.cloud, cluster.region or cluster.tags.NAME",
         )
     if not (value := cluster.tags.get(tag := name.removeprefix("tags."))):
-        hint = f"add the tag to ~/.config/meshkit/tags.yaml: {cluster.context}: {{{tag}: VALUE}}"
+        hint = f"add the tag to {tags.get_file()}: {cluster.context}: {{{tag}: VALUE}}"
         raise UsageError(f"the values use {found[0]}, but the cluster has no tag {tag}", hint, scope=cluster.name)
     return value

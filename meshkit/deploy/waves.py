@@ -87,6 +87,8 @@ class Waves:
         try:
             if target.is_outdated:
                 self._install(run, target)
+            else:
+                run.report([cluster.name], "checking")
             self._check(run, target)
         except MeshkitError as error:
             run.record_failure(cluster.name)

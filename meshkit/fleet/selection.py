@@ -10,7 +10,7 @@ from functools import partial
 
 from meshkit.backends.kubeconfig_entries import read_contexts
 from meshkit.config import names
-from meshkit.config.tags import has_tags, parse_selectors
+from meshkit.config.tags import get_file, has_tags, parse_selectors
 from meshkit.errors import CombinedError, MeshkitError, UsageError
 from meshkit.fleet import clients, cluster_tags
 from meshkit.fleet.cluster import PlainCluster
@@ -174,7 +174,7 @@ def _create_no_match_error(
     hint = "list all tags: meshkit discover"
     if hidden := [each.context for each in found if each.version and not each.nodes]:
         lines.append(f"clusters in which you can see no nodes, and so no node labels: {_join(hidden)}")
-        hint = f"use --context, or add tags to ~/.config/meshkit/tags.yaml, such as {hidden[0]}: {{env: prod}}"
+        hint = f"use --context, or add tags to {get_file()}, such as {hidden[0]}: {{env: prod}}"
     return UsageError(f"no cluster has the tags {', '.join(tags)}", hint=hint, detail="\n".join(lines))
 
 

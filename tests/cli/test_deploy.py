@@ -304,3 +304,31 @@ def test_failure_before_any_change_suggests_no_rollback(fleet):
     said = fleet.deploy("1", "", 1)
     assert "no cluster was changed" in said
     assert "rollback" not in said
+
+
+def test_repeated_failure_names_its_stage(fleet):
+    for _ in range(2):
+        fleet.deploy("missing", "--context aks", 1)
+    assert re.search(r"aks .* failed: .*: checking", fleet.run("deploy status", 1))
+
+
+def test_render_refuses_tag_without_cluster(fleet):
+    fleet.write("1", valuesByTag={"env=prd": {}})
+    assert "env=prd matches no cluster" in fleet.run("render -f app.yaml", 2)
+
+
+def test_hint_for_missing_tag_names_file_in_use(fleet, tmp_path):
+    assert str(tmp_path / "tags.yaml") in fleet.deploy("${cluster.tags.team}", "", 2)
+
+
+@pytest.mark.parametrize("command", ["federate", "up", "down"])
+def test_app_file_is_refused_as_mesh_file(fleet, command):
+    fleet.write("1")
+    assert "app.yaml is an app.yaml, but" in fleet.run(f"{command} -f app.yaml", 2)
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"), [("deploy stauts backend", "status"), ("deploy rolback a -n b", "rollback")]
+)
+def test_misspelled_subcommand_gets_suggestion(fleet, line, meant):
+    assert re.search(f"did you mean.*{meant}", fleet.run(line, 2), re.IGNORECASE)

@@ -117,6 +117,9 @@ def load_file(
     ambiguous Helm value. ``hint`` is for problems without their own hint.
     """
     name, read = file.read(path, hint, _is_for_helm)
+    if file.is_app_yaml(read.data):
+        hint = "pass it to meshkit deploy, or pass its path to meshkit render"
+        raise UsageError(f"{name} is an app.yaml, but a mesh.yaml is expected", hint=hint)
     found, faults = _validate(read.data, Path(path).parent, read.problems, known)
     if found is None:
         raise file.create_error(name, read, faults, hint)
