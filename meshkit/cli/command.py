@@ -95,7 +95,7 @@ class DefaultGroup(Group):
         return super().parse_args(ctx, args)
 
     def _is_misspelled(self, args: list[str]) -> bool:
-        """Return whether the first word resembles a subcommand, and the first subcommand can't take all the words."""
+        """Return whether the first word resembles a subcommand, and the default subcommand can't take all words."""
         words = list(takewhile(lambda each: not each.startswith("-"), args))
         sizes = [each.nargs for each in next(iter(self.commands.values())).params if each.param_type_name == "argument"]
         return -1 not in sizes and len(words) > sum(sizes) and bool(get_close_matches(args[0], self.commands))

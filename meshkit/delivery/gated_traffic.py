@@ -155,7 +155,7 @@ class GatedTraffic(MeshTraffic):
             if self._strategy.waves or len(waves[0]) == 1:
                 raise UsageError(
                     f"the first wave contains all clusters that serve release {self._name}",
-                    "leave one of them for a later wave, so that it can take the requests",
+                    "move one cluster to a later wave, so that it can take the requests",
                 )
             first, *others = sorted(waves[0], key=lambda name: self._datacenters[name] in serving)
             waves[:1] = [[first], others]

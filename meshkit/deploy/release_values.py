@@ -123,7 +123,7 @@ def _look_up(cluster: PlainCluster, found: re.Match[str]) -> str:
         if name not in os.environ:
             raise UsageError(
                 f"the values use the environment variable {name}, which is not set",
-                f"set it, or keep the text with ${found[0]}",
+                f"set the variable, or keep the text with ${found[0]}",
             )
         remember(os.environ[name])
         return os.environ[name]

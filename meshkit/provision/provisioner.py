@@ -70,7 +70,7 @@ class Provisioner:
         self._apply(plans_for_peers)
 
     def check_access(self, names: Iterable[str]) -> None:
-        """Raise MeshkitError if the deletion of an intact cluster would fail halfway, and leave it unusable."""
+        """Raise MeshkitError if a cluster's login or state is unusable. Skip clusters whose deletion has begun."""
         records = (self.inventory.clusters[name] for name in names)
         for provider, intact in self._group(each for each in records if not each.removal):
             provider.check_access(intact)
