@@ -116,7 +116,9 @@ def read_data(context: str, entry: Entry, name: str) -> bytes:
         hint = "export the kubeconfig again with its secrets: kubectl config view --raw"
         raise create_entry_error(context, f"{name}-data is a placeholder", hint)
     try:
-        return _read_named_file(context, entry, name) if path else base64.b64decode(encoded or "")
+        if path:
+            return _read_named_file(context, entry, name)
+        return base64.b64decode("".join((encoded or "").split()), validate=True)
     except ValueError:
         raise create_entry_error(context, f"{name}-data is not valid base64") from None
 

@@ -15,6 +15,7 @@ from meshkit.backends import connection_failure
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.kubernetes import kubectl
 from meshkit.platforms.catalog import find_refusal_hint
+from meshkit.redaction.messages import shorten
 
 CONNECT_S, READ_S = 5.0, 15.0
 UNAUTHORIZED, FORBIDDEN, NOT_FOUND, CONFLICT, SERVER_ERROR = 401, 403, 404, 409, 500
@@ -50,8 +51,9 @@ def create_status_error(
 ) -> MeshkitError:
     """Return the error for a response with an HTTP error status."""
     answer = _parse_status(body)
-    reason = str(answer.get("message", "")) or body.decode(errors="replace").strip()[:MAX_TEXT_LENGTH]
-    text = reason or f"{request} returned HTTP status {status}"
+    text = str(answer.get("message", ""))
+    if not text:  # the response is probably from a proxy
+        text = f"{request} returned HTTP status {status}" + (f": {_quote_body(body)}" if body.strip() else "")
     if status in (NOT_FOUND, CONFLICT):
         return (NotFoundError if status == NOT_FOUND else ConflictError)(text, scope=context)
     if status == UNAUTHORIZED:
@@ -76,10 +78,10 @@ def _create_server_error(context: str, status: int, text: str) -> MeshkitError:
     if status == TOO_MANY:
         hint = "run the command again later, or ask a cluster administrator to raise your limit of requests"
         return UnreachableError("the API server is busy", hint=hint, detail=text, scope=context)
+    hint = f"check that the cluster is healthy: {kubectl(context)} get nodes"
     if status in TEMPORARY or (status == SERVER_ERROR and "etcdserver" in text):
-        hint = f"check that the cluster is healthy: {kubectl(context)} get nodes"
         return (ExpiredError if status == GONE else UnreachableError)(text, hint=hint, scope=context)
-    return MeshkitError(text, scope=context)
+    return MeshkitError(text, hint=hint if status >= SERVER_ERROR else "", scope=context)
 
 
 def create_transport_error(context: str, host: str, error: exceptions.HTTPError) -> UnreachableError:
@@ -131,7 +133,7 @@ def create_response_error(context: str, host: str, body: bytes) -> MeshkitError:
     return MeshkitError(
         f"{host} did not return a Kubernetes API response",
         hint=CHECK_SERVER,
-        detail=body.decode(errors="replace").strip()[:MAX_TEXT_LENGTH],
+        detail=_quote_body(body),
         scope=context,
     )
 
@@ -159,6 +161,11 @@ def _create_tls_error(context: str, host: str, error: Exception) -> UnreachableE
             connection_failure.describe(error),
         )
     return UnreachableError(message, hint=hint, detail=detail, scope=context)
+
+
+def _quote_body(body: bytes) -> str:
+    """Return the start of a response as one line."""
+    return " ".join(shorten(body.decode(errors="replace").strip(), MAX_TEXT_LENGTH).split())
 
 
 def _parse_status(body: bytes) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from pydantic_core import ErrorDetails, PydanticCustomError
 
 from meshkit.config.names import LEGAL_NAME, MAX_NAME_LENGTH
 from meshkit.config.problem import MAX_PROBLEMS, Problem, Where
+from meshkit.redaction.messages import shorten
 
 MAX_VALUE_LENGTH = 60
 """Maximum number of characters that an error quotes from an invalid value."""
@@ -67,7 +68,7 @@ def format_value(value: Any) -> str:
     if isinstance(value, list):
         return "a list"
     text = json.dumps(value, ensure_ascii=not str(value).isprintable())
-    return text if len(text) <= MAX_VALUE_LENGTH else f"{text[:MAX_VALUE_LENGTH]}..."
+    return text if len(text) <= MAX_VALUE_LENGTH else f"{shorten(text, MAX_VALUE_LENGTH)}..."
 
 
 def describe_unknown(name: str, known: Sequence[str], what: str = "key") -> str:

@@ -43,6 +43,11 @@ def redact(text: str) -> str:
     return secret_patterns.replace(hidden, format_mark).translate(SHOW)
 
 
+def shorten(text: str, limit: int) -> str:
+    """Return the start of a text. Remove secrets first, because ``redact`` can't recognize a part of a secret."""
+    return redact(text)[:limit]
+
+
 def replace_remembered(text: str, write: Callable[[str], str]) -> str:
     """Return the text, with each remembered secret replaced by the result of ``write(kind)``."""
     return _index(frozenset(_remembered)).replace(text, lambda _: write("credential"))

@@ -195,6 +195,29 @@ def test_http_status_is_converted(
     assert type(caught.value) is kind
 
 
+@pytest.mark.parametrize("code", [200, 400, 502])
+@pytest.mark.parametrize("before", range(185, 200, 4))
+def test_shortened_response_has_no_part_of_token(tmp_path, authority, code, before):
+    answers = {MAPS: (code, f"{'.' * before}{SECRET}")}
+    with api_server(authority.issue("server"), answers) as url, pytest.raises(MeshkitError) as caught:
+        client(tmp_path, url, authority).get(REF)
+    assert f".{SECRET[:3]}" not in caught.value.message + caught.value.detail
+
+
+@pytest.mark.parametrize("code", [500, 502])
+def test_error_page_of_proxy_is_quoted_with_status(tmp_path, authority, code):
+    with api_server(authority.issue("server"), {"/version": (code, "<html>\n  Bad gateway\n</html>")}) as url:
+        error = failure(client(tmp_path, url, authority))
+    assert error.text.endswith(f"returned HTTP status {code}: <html> Bad gateway </html>")
+
+
+def test_data_with_invalid_characters_is_refused(tmp_path, authority):
+    with pytest.raises(UsageError, match="client-key-data is not valid base64"):
+        client(
+            tmp_path, "https://127.0.0.1:1", authority, **{"client-certificate-data": "AAAA", "client-key-data": "!!"}
+        ).version()
+
+
 def test_missing_object_is_none_for_get_and_error_for_patch(tmp_path: Path, authority: CertificateFiles) -> None:
     with api_server(authority.issue("server"), {}) as url:
         kube = client(tmp_path, url, authority)

@@ -15,8 +15,9 @@ from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker, read_marker
 from meshkit.federation.shared_state import TIMEOUT_S
 from meshkit.federation.state.state_directory import FederationIdentity
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.concurrent_calls import NoResponseError, call_all
 from meshkit.formats import NewerVersionError
+from meshkit.kubernetes import kubectl
 from meshkit.model import Federation
 
 Markers = dict[str, Marker]
@@ -111,11 +112,19 @@ def read_markers(
     for place in namespaces:
         left = [context for context in contexts if context not in markers and context not in errors]
         found, failed = call_all({context: partial(read, context, place) for context in left}, TIMEOUT_S)
-        errors |= failed
+        errors |= {context: _add_context(error, context) for context, error in failed.items()}
         markers |= {context: marker for context, marker in found.items() if marker}
         layouts = (dc for marker in markers.values() for dc in marker.layout)
         namespaces += [name for name in dict.fromkeys(dc.namespace for dc in layouts) if name not in namespaces]
     return {context: markers[context] for context in contexts if context in markers}, errors
+
+
+def _add_context(error: MeshkitError, context: str) -> MeshkitError:
+    """Add the context and a hint to the error of a call that exceeded its deadline."""
+    if isinstance(error, NoResponseError):
+        error.scope = context
+        error.hint = f"check your VPN and firewall, then test the connection: {kubectl(context)} get nodes"
+    return error
 
 
 def _create_error(contexts: list[str], namespace: str) -> MeshkitError:

@@ -9,6 +9,7 @@ from typing import Annotated
 from pydantic import AfterValidator, BeforeValidator, Field
 
 from meshkit.config.schema_base import convert_null, create_validation_error
+from meshkit.redaction.messages import shorten
 
 MAX_HOSTNAME_LENGTH = 253
 _HOSTNAME = re.compile(r"(?!-)[a-z0-9-]{1,63}(?<!-)(\.(?!-)[a-z0-9-]{1,63}(?<!-))+\.?")
@@ -19,7 +20,7 @@ def _check_range(value: str) -> str:
     try:
         found = ipaddress.ip_network(value, strict=False)
     except ValueError:
-        raise create_validation_error(f'expected a CIDR such as 203.0.113.0/24, not "{value[:60]}"') from None
+        raise create_validation_error(f'expected a CIDR such as 203.0.113.0/24, not "{shorten(value, 60)}"') from None
     if "/" not in value or str(found) != value.lower():
         raise create_validation_error(f'invalid CIDR "{value}", did you mean {found}?')
     return value
@@ -44,7 +45,7 @@ def _check_address(value: str) -> str:
 def _check_annotations(value: dict[str, str]) -> dict[str, str]:
     wrong = next((key for key in value if not _ANNOTATION.fullmatch(key)), None)
     if wrong is not None:
-        raise create_validation_error(f'invalid annotation name "{wrong[:60]}"')
+        raise create_validation_error(f'invalid annotation name "{shorten(wrong, 60)}"')
     return value
 
 

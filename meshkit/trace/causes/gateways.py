@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.kubernetes import kubectl
+from meshkit.redaction.messages import shorten
 from meshkit.trace import components, measurement_keys, request_progress
 from meshkit.trace.cause import Detection, Severity
 from meshkit.trace.components import envoys
@@ -87,7 +88,7 @@ def _detect_unknown(evidence: Evidence) -> Iterator[Detection]:
 def _detect_critical(evidence: Evidence) -> Iterator[Detection]:
     for side, hop in list_gateways(evidence):
         for check in side.consul.gateways_critical[:1] if side.consul else ():
-            output = f": {check.output[:MAX_OUTPUT_LENGTH]}" if check.output else ""
+            output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
             text = f"all mesh gateways of {side.datacenter} fail the health check {check.name}{output}"
             yield Detection(text, side.datacenter, hop)
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from meshkit.consul.envoy_proxy import Proxy
+from meshkit.redaction.messages import shorten
 from meshkit.trace import components, request_progress, responder, timeouts
 from meshkit.trace.cause import Detection
 from meshkit.trace.evidence import Evidence
@@ -65,7 +66,7 @@ def _detect(code: str, evidence: Evidence) -> Iterator[Detection]:
     for proxy, side, hop in components.envoys(evidence):
         if hop == answering:
             reason = _find_reason(evidence, proxy, hop)
-            body = f" ({request.body[:MAX_BODY_LENGTH]})" if request.body else ""
+            body = f" ({shorten(request.body, MAX_BODY_LENGTH)})" if request.body else ""
             text = f"{proxy.id} in pod {proxy.pod} returned status {request.status}{body} by itself"
             if reason.code == code:
                 why = f", because {reason.text}" if reason.text else _describe_filters(evidence, hop)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.consul.envoy import ADMIN_PORT
+from meshkit.redaction.messages import shorten
 from meshkit.trace import components, measurement_keys, request_progress, responder, timeouts
 from meshkit.trace.cause import Detection
 from meshkit.trace.evidence import SERVER_ERROR, Evidence
@@ -110,7 +111,7 @@ def _detect_critical(evidence: Evidence) -> Iterator[Detection]:
     if not any(all(entry.critical for entry in group) for group in groups):
         return
     check = next(check for group in groups for entry in group for check in entry.critical)
-    output = f": {check.output[:MAX_OUTPUT_LENGTH]}" if check.output else ""
+    output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
     yield Detection(f"all instances of {evidence.route.destination.service} fail the check {check.name}{output}")
 
 

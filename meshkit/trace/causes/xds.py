@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.consul.names import service_sni
+from meshkit.redaction.messages import shorten
 from meshkit.trace.cause import Detection, Severity
 from meshkit.trace.components import envoys
 from meshkit.trace.evidence import Evidence
@@ -36,7 +37,7 @@ def _detect_rejected(evidence: Evidence) -> Iterator[Detection]:
     """
     for proxy, side, hop in envoys(evidence):
         for error in sorted(proxy.rejected, key=lambda error: not _is_on_path(evidence, hop, error))[:1]:
-            text = f"{proxy.id} in pod {proxy.pod} rejects {error[:MAX_ERROR_LENGTH]}"
+            text = f"{proxy.id} in pod {proxy.pod} rejects {shorten(error, MAX_ERROR_LENGTH)}"
             severity: Severity | None = None if _is_on_path(evidence, hop, error) else "note"
             yield Detection(text, side.datacenter, hop, severity=severity)
 

@@ -9,6 +9,8 @@ from typing import Literal, get_args
 from urllib.parse import quote, urlsplit
 
 from meshkit.errors import UsageError
+from meshkit.model import is_address
+from meshkit.redaction.messages import shorten
 
 Via = Literal["auto", "ephemeral", "stand-in", "objects"]
 DEFAULT_IMAGE = "docker.io/library/python:3.13-slim"
@@ -72,18 +74,11 @@ class TraceOptions:
         if self.via not in get_args(Via):
             raise UsageError(f"--via: invalid value {self.via!r}", hint=f"use one of {', '.join(get_args(Via))}")
         if not re.fullmatch(r"[a-zA-Z0-9][-\w.:/@]{0,510}", self.image, re.ASCII):
-            raise UsageError(f"--image: invalid name {self.image[:80]!r}", hint=f"use a name such as {DEFAULT_IMAGE}")
+            raise UsageError(
+                f"--image: invalid name {shorten(self.image, 80)!r}", hint=f"use a name such as {DEFAULT_IMAGE}"
+            )
         if not 0 <= self.connections <= MAX_CONNECTIONS:
             raise UsageError("--connections is out of range", hint=f"use a number up to {MAX_CONNECTIONS}")
-
-
-def is_address(host: str) -> bool:
-    """Return whether a host is an IP address."""
-    try:
-        ipaddress.ip_address(host)
-    except ValueError:
-        return False
-    return True
 
 
 def is_in_range(address: str, cidr: str) -> bool:

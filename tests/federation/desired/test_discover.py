@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import threading
 from dataclasses import replace
 
 import pytest
@@ -118,3 +119,14 @@ def test_secondary_cannot_become_primary(mesh: FakeFederation) -> None:
         discover.search(mesh.clusters.__getitem__, ["eks", "aks"], "consul", "")
     with pytest.raises(MeshkitError, match="eks: the cluster's primary datacenter is eks, not aks"):
         preflight.plan(mesh.context())
+
+
+def test_timeout_names_context_and_has_hint(monkeypatch):
+    monkeypatch.setattr(discover, "TIMEOUT_S", 0.01)
+    over = threading.Event()
+    try:
+        _, errors = discover.read_markers(lambda _: over.wait(), ["aks"], "consul")
+    finally:
+        over.set()
+    assert errors["aks"].message.startswith("aks: no response within")
+    assert errors["aks"].hint.endswith("kubectl --context aks get nodes")

@@ -9,8 +9,8 @@ from http import HTTPStatus
 
 from cryptography import x509
 
+from meshkit.model import is_address
 from meshkit.trace.cause import Detection
-from meshkit.trace.plain.arguments import is_address
 from meshkit.trace.plain.causes.definition import Causes, Detections
 from meshkit.trace.plain.evidence import PlainEvidence, Variation
 from meshkit.trace.plain.pod.messages import (

@@ -12,7 +12,8 @@ from meshkit.errors import MeshkitError
 from meshkit.events import Note, Progress
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import get_name
-from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, encode_path, is_address
+from meshkit.model import is_address
+from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, encode_path
 from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.collect import backends, experiments, schemes, source
 from meshkit.trace.plain.collect.access import Access, open_access
