@@ -66,5 +66,5 @@ class Datagram:
         while (message := packet_timestamps.receive(self._socket, 0, socket.MSG_ERRQUEUE)) is not None:
             report = message.report
             if report is not None and report.reason:
-                raise ProbeFailed(report.reason, f"{report.reporter or 'the prober'} reported the failure")
+                raise ProbeFailed(report.reason, f"ICMP error from {report.reporter}" if report.reporter else "")
             self._sent_stamp = message.stamp

@@ -77,8 +77,11 @@ WRONG_ANSWERS = frozenset(
 )
 """Reasons that prove that the target, or a proxy in front of it, is reachable."""
 
+INCOMPLETE_ANSWERS = frozenset({"closed", "timeout_write", "timeout_processing", "timeout_transfer", "timeout_setup"})
+"""Reasons that prove that the target, or a proxy in front of it, accepts connections."""
+
 WRONG_DNS_ANSWERS = frozenset({"name_not_found", "name_no_data", "dns_refused", "dns_failed", "dns_garbage"})
-"""The same for DNS probes. In other probes, these reasons mean that the target's address is unknown."""
+"""Wrong answers to DNS probes. In other probes, these reasons mean that the target's address is unknown."""
 
 _ERRNO = {
     errno.ECONNREFUSED: "refused",

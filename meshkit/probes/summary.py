@@ -41,7 +41,7 @@ class Summary:
     certificate: tuple[float, float] | None = None
     answers: tuple[str, ...] = ()
     fault: str = ""
-    last_rtt_s: float | None = field(default=None, repr=False, compare=False)
+    last_latency_s: float | None = field(default=None, repr=False, compare=False)
 
     def add(self, sample: Sample) -> None:
         """Add a sample of this series."""
@@ -53,23 +53,24 @@ class Summary:
             self.answers = sample.answers or ()
         if not sample.ok:
             self.fault = sample.detail
-            self.last_rtt_s = None
+            self.last_latency_s = None
             return
         self.resent += sample.retransmits > 0
-        if sample.total_s > 0:
-            self.total.add(sample.total_s)
+        if (total_s := sample.total_s) > 0:
+            self.total.add(total_s)
         for name, spent in sample.phases.items():
             before, counted = self.phases.get(name, (0.0, 0))
             self.phases[name] = (before + spent, counted + 1)
         if sample.rtt_s is not None:
-            self._add_rtt(sample.rtt_s)
+            self.rtt.add(sample.rtt_s)
             self.rtt_source, self.rtt_error_s = sample.rtt_source, max(self.rtt_error_s, sample.rtt_error_s)
+        if latency_s := total_s if "processing" in sample.phases else sample.rtt_s:
+            self._add_jitter(latency_s)
 
-    def _add_rtt(self, rtt_s: float) -> None:
-        self.rtt.add(rtt_s)
-        if self.last_rtt_s is not None:
-            self.jitter = (self.jitter[0] + abs(rtt_s - self.last_rtt_s), self.jitter[1] + 1)
-        self.last_rtt_s = rtt_s
+    def _add_jitter(self, latency_s: float) -> None:
+        if self.last_latency_s is not None:
+            self.jitter = (self.jitter[0] + abs(latency_s - self.last_latency_s), self.jitter[1] + 1)
+        self.last_latency_s = latency_s
 
     def merge(self, other: Summary) -> None:
         """Add another summary of the same series."""
@@ -147,7 +148,7 @@ class Summary:
 
     @property
     def jitter_s(self) -> float | None:
-        """Mean difference of consecutive round-trip times (RFC 3393)."""
+        """Mean difference of consecutive latencies (RFC 3393)."""
         spent, number = self.jitter
         return spent / number if number else None
 

@@ -88,6 +88,11 @@ def test_failure_has_no_latency() -> None:
     assert summary.latency.quantile(0.5) is None
 
 
+def test_jitter_of_requests_includes_the_response() -> None:
+    samples = [Sample("ok", phases={"connect": 0.001, "processing": spent}, rtt_s=0.001) for spent in (0.01, 0.05)]
+    assert _of(samples).jitter_s == pytest.approx(0.04)
+
+
 def test_jitter_is_mean_difference_of_consecutive_samples() -> None:
     ok = [Sample("ok", rtt_s=rtt_s, rtt_source="kernel") for rtt_s in (0.010, 0.014, 0.012, 0.050)]
     lost = Sample("timeout_connect")

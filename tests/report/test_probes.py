@@ -243,3 +243,4 @@ def test_remarks_tell_wrong_answer_from_no_answer() -> None:
     assert describe("http", "http_status") == "✘ shop: http: reachable from aks, but the answer is wrong"
     assert describe("dns", "name_not_found") == "✘ shop: dns: reachable from aks, but the answer is wrong"
     assert "unreachable from aks" in describe("http", "name_not_found")
+    assert "connects from aks, but gets no complete answer" in describe("http", "timeout_processing")

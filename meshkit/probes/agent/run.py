@@ -72,7 +72,7 @@ class Collector:
 
     def __init__(self, *, single: bool = False) -> None:
         self._single = single
-        self._last_rtts: dict[Series, float | None] = {}
+        self._last_latencies: dict[Series, float | None] = {}
         self._open()
 
     def _open(self) -> None:
@@ -85,7 +85,7 @@ class Collector:
         summary = self._find(probe.series)
         summary.add(sample)
         if self._single:
-            self._last_rtts[probe.series] = summary.last_rtt_s
+            self._last_latencies[probe.series] = summary.last_latency_s
             self._complete.append(self._summaries.pop(probe.series))
 
     def skip(self, probe: Probe, starts: int) -> None:
@@ -97,14 +97,14 @@ class Collector:
         width_s, closed = monotonic() - self.opened, [*self._complete, *self._summaries.values()]
         for summary in closed:
             summary.width_s = width_s
-            self._last_rtts[summary.series] = summary.last_rtt_s
+            self._last_latencies[summary.series] = summary.last_latency_s
         self._open()
         return closed
 
     def _find(self, series: Series) -> Summary:
         summary = self._summaries.get(series)
         if summary is None:
-            summary = Summary(series, self._began, 0.0, last_rtt_s=self._last_rtts.get(series))
+            summary = Summary(series, self._began, 0.0, last_latency_s=self._last_latencies.get(series))
             self._summaries[series] = summary
         return summary
 

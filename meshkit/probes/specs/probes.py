@@ -193,4 +193,6 @@ def _format_problem(problem: Problem) -> str:
         return problem.text
     if len(inner) > 1:
         return f"--target {inner[1]}: {problem.text}"
+    if inner[0] in MECHANISMS:
+        return f"{inner[0]} probe: {problem.text.removeprefix(f'{inner[0]}: ')}"
     return f"--{'layer' if inner[0] == LAYER_PROBES else inner[0]}: {problem.text}"

@@ -15,7 +15,7 @@ from pydantic import TypeAdapter, ValidationError
 from meshkit.config.duration import parse_option
 from meshkit.config.schema_base import describe_unknown
 from meshkit.errors import UsageError
-from meshkit.model import host_port
+from meshkit.model import host_port, is_address
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_fields, probes, service_location
 from meshkit.probes.specs.probe_schema import MECHANISMS
@@ -148,6 +148,8 @@ def _mechanism(arguments: ProbeRequest, address: Address) -> dict[str, Any]:
     name = arguments.mechanism or address.mechanism
     if not name and "port" not in address.fields:
         host = address.fields["host"]
+        if ":" in host and not is_address(host):
+            raise UsageError(f"{host}: invalid address", hint="put an IPv6 address in brackets, as in [::1]:443")
         raise UsageError(
             f"{host}: no port and no mechanism given",
             hint=f"use {host_port(host, HTTPS_PORT)} or --mechanism icmp",
@@ -164,6 +166,8 @@ def _mechanism(arguments: ProbeRequest, address: Address) -> dict[str, Any]:
             "a dns probe needs a host name without a port",
             hint="choose the DNS server with --target server=10.0.0.10 --target port=53",
         )
+    if name == "icmp" and "port" in address.fields:
+        raise UsageError("an icmp probe needs an address without a port", hint="remove the port")
     has_host = address.fields or any(text.startswith("host=") for text in arguments.target)
     if "host" in probe_fields.get_field_types(name) and not has_host and arguments.destinations:
         example = "203.0.113.7" if name in ("icmp", "path") else "203.0.113.7:443"

@@ -74,7 +74,7 @@ def _method(report: ProbeReport) -> Markup:
         f"{format_share(COARSE * RELATIVE_ERROR)} for older results of scheduled probes.",
         "Loss": "Share of probes that failed, or succeeded only after a TCP retransmission. "
         "The 95% interval contains the true loss with a confidence of 95% (Wilson score interval).",
-        "Jitter": "Mean difference of consecutive round-trip times (RFC 3393).",
+        "Jitter": "Mean difference of consecutive latencies (RFC 3393).",
         "Late, unhealthy": f"Probes are late if they start over {format_duration(LATE_S)} after their due time. "
         "Agents that often start probes late or skip them are unhealthy. Their samples are marked * and don't affect "
         "whether a target is reported as down.",

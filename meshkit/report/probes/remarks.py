@@ -9,7 +9,7 @@ from meshkit.probes.expect import Verdict
 from meshkit.probes.layers import LAYERS, sort_probes
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
-from meshkit.probes.reasons import OK, REASONS, WRONG_ANSWERS, WRONG_DNS_ANSWERS, format_one_line
+from meshkit.probes.reasons import INCOMPLETE_ANSWERS, OK, REASONS, WRONG_ANSWERS, WRONG_DNS_ANSWERS, format_one_line
 from meshkit.report.formatting import count
 
 STATES: dict[TargetState, str] = {
@@ -23,6 +23,11 @@ ANSWERED_STATES: dict[TargetState, str] = {
     "unknown": "reachable from {sources}, but the answer is wrong",
 }
 """Texts for targets that answer, for example with a redirect or an expired certificate."""
+CONNECTED_STATES: dict[TargetState, str] = {
+    "path down": "path down: connects from {sources} without a complete answer, but succeeds from other agents",
+    "target down": "target down: connects from all agents with usable results ({sources}) without a complete answer",
+    "unknown": "path or target down: connects from {sources}, but gets no complete answer",
+}
 
 
 def remarks(report: ProbeReport) -> Iterator[str]:
@@ -94,8 +99,8 @@ def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
         if each.state != "up":
             series = Series("", each.destination, each.service, each.probe)
             target = each.destination if each.probe in LAYERS else series.target
-            texts = ANSWERED_STATES if _has_answered(report, each) else STATES
-            probes[target, texts[each.state].format(sources=", ".join(each.sources))].append(each.probe)
+            text = _choose_texts(report, each)[each.state].format(sources=", ".join(each.sources))
+            probes[target, text].append(each.probe)
     targets: dict[str, list[str]] = defaultdict(list)
     for (target, text), names in probes.items():
         targets[f"{', '.join(sort_probes(names))}: {text}"].append(target)
@@ -103,13 +108,15 @@ def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
         yield "✘", ", ".join(names), text
 
 
-def _has_answered(report: ProbeReport, status: TargetStatus) -> bool:
-    """Return whether all failing sources got an answer. For layers, it can come from a hop before the target."""
-    answers = WRONG_DNS_ANSWERS if status.probe == "dns" else WRONG_ANSWERS
+def _choose_texts(report: ProbeReport, status: TargetStatus) -> dict[TargetState, str]:
+    """Return the texts for how far all failing sources got. For layers, an answer can come from an earlier hop."""
     series = (Series(source, status.destination, status.service, status.probe) for source in status.sources)
-    return status.probe not in LAYERS and all(
-        each in report.summaries and answers & report.summaries[each].reasons.keys() for each in series
-    )
+    reasons = [report.summaries[each].reasons.keys() if each in report.summaries else set() for each in series]
+    answers = WRONG_DNS_ANSWERS if status.probe == "dns" else WRONG_ANSWERS
+    for wanted, texts in ((answers, ANSWERED_STATES), (INCOMPLETE_ANSWERS, CONNECTED_STATES)):
+        if status.probe not in LAYERS and all(wanted & each for each in reasons):
+            return texts
+    return STATES
 
 
 def _doubts(report: ProbeReport) -> Iterator[tuple[str, str, str]]:

@@ -198,6 +198,9 @@ WRONG: dict[str, tuple[dict[str, Any], str]] = {
     "a port that is a word": ({"mechanism": "tcp", "target": ["port=https"]}, "--target port: expected a whole number"),
     "a switch that is none": ({"mechanism": "grpc", "target": ["tls=on?"]}, "--target tls: expected true or false"),
     "a port beyond the last": ({"destination": "a:70000"}, "--target port: expected a port from 1 to 65535, not 70000"),
+    "IPv6 without brackets": ({"destination": "::1:28701"}, "::1:28701: invalid address"),
+    "icmp with a port": ({"destination": "a:1", "mechanism": "icmp"}, "an icmp probe needs an address without a port"),
+    "an invalid pattern": ({"destination": "http://a/", "target": ["matches=("]}, "http probe: matches is not a"),
     "a missing port": ({"destination": "10.1.2.3", "mechanism": "tcp"}, "--target port: missing, expected a port"),
     "a layer of a mechanism": (
         {"destination": "a:1", "layers": ["mesh"]},
