@@ -21,7 +21,16 @@ echo '{"changes": [], "clusters": []}'
 @pytest.mark.parametrize(
     ("script", "option", "value"),
     [
-        *((script, "--rate", value) for script in ("bench-rotate", "bench-overload") for value in ("0", "-5", "abc")),
+        *(
+            (f"bench-{name}", "--rate", value)
+            for name in ("rotate", "overload", "failover", "expose")
+            for value in ("0", "-5", "abc")
+        ),
+        *((f"bench-{name}", "--chart", "missing.tgz") for name in ("rotate", "failover", "scale")),
+        *((f"bench-{name}", "--load", "missing.tar") for name in ("rotate", "failover")),
+        ("bench-failover", "--gateways", "0"),
+        ("bench-failover", "--clusters", "one"),
+        ("bench-probes", "--only", "soak"),
         *(("bench-up", "--creation", value) for value in ("-1", "nan", "inf", "abc")),
         *(("bench-up", "--json", value) for value in (".", "", "missing/results.json", "/proc/results.json")),
     ],

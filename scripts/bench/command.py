@@ -18,6 +18,7 @@ from typing import Any
 
 from meshkit.cli import console
 from meshkit.errors import MeshkitError
+from meshkit.model import LIGHT_CHART, OFFICIAL_CHART
 
 Figures = dict[str, Any]
 Table = tuple[Sequence[str], Sequence[Sequence[str]]]
@@ -29,6 +30,13 @@ def parser(description: str | None) -> argparse.ArgumentParser:
     made.add_argument("--quick", action="store_true", help="run each measurement once, in its shortest form")
     made.add_argument("--json", type=_file, metavar="FILE", help="JSON file for all results")
     return made
+
+
+def add_chart_options(to: argparse.ArgumentParser) -> None:
+    """Add the options that select the Consul chart and its images."""
+    to.add_argument("--chart", type=_chart, help="Consul chart, as for meshkit federate (default: the light chart)")
+    text = "image archive to load into the clusters. Repeatable."
+    to.add_argument("--load", type=parse_path, action="append", metavar="FILE", help=text)
 
 
 def run(options: argparse.Namespace, measure: Callable[[], Figures], table: Callable[[Figures], Table]) -> None:
@@ -49,8 +57,8 @@ def say(text: str) -> None:
     print(f"{Path(sys.argv[0]).name}: {text}", file=sys.stderr, flush=True)
 
 
-def parse_rate(text: str) -> int:
-    """Return the requests per second of an option."""
+def parse_count(text: str) -> int:
+    """Return the positive whole number of an option."""
     with suppress(ValueError):
         if int(text) > 0:
             return int(text)
@@ -63,6 +71,17 @@ def parse_seconds(text: str) -> float:
         if 0 <= float(text) < math.inf:
             return float(text)
     raise argparse.ArgumentTypeError(f"expected 0 or more seconds, not {text!r}")
+
+
+def parse_path(text: str) -> str:
+    """Return the path of an existing file or folder."""
+    if not text or not Path(text).exists():
+        raise argparse.ArgumentTypeError(f"file {text!r} not found")
+    return text
+
+
+def _chart(text: str) -> str:
+    return text if text in (LIGHT_CHART, OFFICIAL_CHART) else parse_path(text)
 
 
 def _file(text: str) -> Path:
