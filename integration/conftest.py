@@ -48,9 +48,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Add logs from Consul's namespace to a failed test's report, because the ``lab`` fixture removes the clusters."""
+    """Add logs from Consul's namespace to a failed test's report, because the fixtures remove the clusters."""
     report = yield
-    lab = getattr(item, "funcargs", {}).get("lab")
+    fixtures = getattr(item, "funcargs", None) or {}
+    lab = fixtures.get("lab") or fixtures.get("official")
     if report.failed and isinstance(lab, Lab):
         report.sections += [(f"last log lines in {name}", Mesh(lab).read_logs(name)) for name in lab.names]
     return report

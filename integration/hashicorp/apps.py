@@ -71,7 +71,7 @@ def _apply(official: Official, datacenter: str, name: str, annotations: dict[str
     pod: dict[str, Any] = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
     # After a server's restart, the injector denies pods until it has reconnected.
     wait_for(lambda: _is_admitted(official, context, pod), f"the injector to admit pod {name}")
-    official.apply(context, NAMESPACE, pod)
+    official.kubectl(context, "-n", NAMESPACE, "apply", "-f", "-", text=json.dumps(pod))
 
 
 def _is_admitted(official: Official, context: str, pod: dict[str, Any]) -> bool:
