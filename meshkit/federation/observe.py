@@ -193,4 +193,6 @@ def find_link_problem(source: DatacenterState, target: DatacenterState) -> str:
         status = source.consul.wan.get(f"{server.name}.{target.name}")
         if status != "alive":
             return f"{server.name} is marked as {status}" if status else f"{server.name} is not in the WAN pool"
+    if target.name not in source.consul.catalogs and target.consul and source.name in target.consul.unavailable:
+        return "queries in the opposite direction fail"  # a datacenter queries only its neighbor
     return source.consul.unavailable.get(target.name, "")

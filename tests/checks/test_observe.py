@@ -152,6 +152,14 @@ def test_failed_catalog_query_breaks_link_before_gossip_notices(
     assert [link.reason for link in observe(mesh.context()).links] == ["consul: rpc error"] * 2
 
 
+def test_link_without_query_is_broken_if_opposite_query_fails(healthy: FederationState) -> None:
+    aks, eks = healthy.datacenters
+    target = replace(eks, consul=replace(eks.consul, unavailable={"aks": "no response"}))
+    assert find_link_problem(aks, target) == ""
+    source = replace(aks, consul=replace(aks.consul, catalogs={"aks": frozenset()}))
+    assert find_link_problem(source, target) == "queries in the opposite direction fail"
+
+
 def test_number_of_calls_does_not_depend_on_other_clusters() -> None:
     assert count_calls(3) == count_calls(6)
 
