@@ -117,12 +117,17 @@ def print_error(error: MeshkitError) -> None:
             _print_message(f"    hint: {hints.complete(part.hint)}")
     if error.hint:
         print_hint(error.hint)
-    for note in getattr(error, "__notes__", ()):  # from add_note()
-        _line("note", hints.complete(note), typer.colors.CYAN)
+    print_notes(error)
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
         _print_message(diagnostics.format_traceback(error))
+
+
+def print_notes(error: BaseException) -> None:
+    """Print the notes that ``add_note`` added to an exception."""
+    for note in getattr(error, "__notes__", ()):
+        _line("note", hints.complete(note), typer.colors.CYAN)
 
 
 def print_hint(text: str) -> None:

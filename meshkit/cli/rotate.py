@@ -39,7 +39,7 @@ def rotate(
     """Replace secrets of the federation without interrupting traffic.
 
     Without --if-due, the command changes nothing if a datacenter is unreachable or unhealthy. If a rotation is
-    interrupted, run the command again to finish it.
+    interrupted, run the command again to finish it. Without a terminal, as in a CronJob, it asks for no confirmation.
 
     With the official chart, the rotation of ca stops until you have restarted the pods of your applications. It prints
     the commands for that. Then run it again.
@@ -68,6 +68,9 @@ def rotate(
         result = mesh.rotate(*names, if_due=if_due, ca_key_lost=ca_key_lost, dry_run=execution.dry_run)
     except IncompleteError as error:
         result, problem = error.result, error.errors[0]
+    except KeyboardInterrupt as interrupt:
+        console.print_notes(interrupt)
+        raise
     if execution.dry_run:
         print_plan(result, execution.output)
     else:

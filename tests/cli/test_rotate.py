@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from fakes.workloads import Rollout
 from meshkit.errors import MeshkitError
@@ -58,6 +59,18 @@ def test_unreachable_datacenter_exits_with_3(meshkit: Meshkit, mesh: FakeFederat
     assert (result.code, result.out) == (3, "")
     assert "meshkit leave eks --unreachable" in result.err
     assert read_gossip_key(mesh) == old
+
+
+@pytest.mark.usefixtures("mesh")
+def test_interrupted_rotation_warns_that_old_secrets_are_valid(meshkit: Meshkit, monkeypatch) -> None:
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(FakeConsul, "use_gossip_key", interrupt)
+    result = meshkit("rotate", "gossip-key")
+    assert result.code == 130
+    assert "the old secrets can still be valid" in result.err
+    assert "finish the rotation: meshkit rotate gossip-key" in result.err
 
 
 def test_rotation_waits_for_restarting_servers(meshkit: Meshkit, mesh: FakeFederation) -> None:

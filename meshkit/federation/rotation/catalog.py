@@ -42,7 +42,7 @@ def report_unfinished(context: Context, names: Sequence[str]) -> Iterator[None]:
     """Add notes to an error if a rotation has begun, because the old secrets stay valid until it ends."""
     try:
         yield
-    except MeshkitError as error:
+    except (MeshkitError, KeyboardInterrupt) as error:
         secrets, authorities = context.state.secrets(), inspect.inspect_all(context.state.ca_certificate() or "")
         if len(authorities) > 1 or (secrets and (secrets.upcoming or secrets.retired)):
             error.add_note("left in the clusters: an unfinished rotation, in which the old secrets can still be valid")

@@ -114,7 +114,7 @@ def _omit_old_servers(state: FederationState) -> FederationState:
 def _describe_failure(state: FederationState, checks: Sequence[check.Check]) -> str:
     for result in check.run(state, checks):
         if result.verdict != "pass":
-            return f"check {result.check} does not pass yet: {result.detail}"
+            return f'check "{result.check}" does not pass yet: {result.detail}'
     return ""
 
 
