@@ -34,18 +34,19 @@ def list_clusters() -> tuple[Node, ...]:
     )
 
 
-def find(name: str) -> Node:
+def find(name: str, hint: str = "") -> Node:
     """Return the cluster with this name. Raise UsageError if the cluster does not exist."""
     nodes = {n.name: n for n in list_clusters()}
     if name not in nodes:
         existing = f", only {', '.join(nodes)}" if nodes else ""
-        raise UsageError(f"the lab has no cluster {name!r}{existing}", hint=f"start the cluster: meshkit lab up {name}")
+        hint = hint or f"start the cluster: meshkit lab up {name}"
+        raise UsageError(f"the lab has no cluster {name!r}{existing}", hint=hint)
     return nodes[name]
 
 
-def choose(names: Sequence[str]) -> tuple[Node, ...]:
+def choose(names: Sequence[str], hint: str = "") -> tuple[Node, ...]:
     """Return the clusters with these names (default: all). Raise UsageError if a cluster does not exist."""
-    return tuple(map(find, dict.fromkeys(names))) or list_clusters()
+    return tuple(find(name, hint) for name in dict.fromkeys(names)) or list_clusters()
 
 
 def allocate(names: Sequence[str], creator: str = "") -> tuple[Node, ...]:

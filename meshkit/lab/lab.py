@@ -96,7 +96,7 @@ def down(names: Sequence[str] = (), observe: Observer = ignore) -> tuple[str, ..
     """Delete lab clusters (default: all) and return their names."""
     preflight.require_root()
     with _locked(names or [n.name for n in cluster_registry.list_clusters()], observe) as shared_parts:
-        chosen = cluster_registry.choose(names)
+        chosen = cluster_registry.choose(names, "name only clusters that exist. To list them, run: meshkit lab status")
         for n in chosen:
             mounts.check(n.folder)
         with shared_parts():

@@ -46,6 +46,9 @@ def test_find_lists_existing_clusters_for_unknown_name() -> None:
     with pytest.raises(UsageError, match="the lab has no cluster 'gcp', only aks, eks") as raised:
         cluster_registry.find("gcp")
     assert "meshkit lab up gcp" in raised.value.hint
+    with pytest.raises(UsageError) as raised:
+        cluster_registry.choose(["aks", "gcp"], "name other clusters")
+    assert raised.value.hint == "name other clusters"
 
 
 def test_remove_deletes_file_of_empty_lab(folder: Path) -> None:
