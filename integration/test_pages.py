@@ -10,6 +10,7 @@ import pytest
 from browser import Browser, browser
 from contrast import CONTRAST, MIN_CONTRAST
 
+from meshkit.lab.waiting import wait_until
 from meshkit.probes.layers import MESH
 from meshkit.report.html.matrix import describe
 from meshkit.report.html.scale import format_milliseconds
@@ -107,10 +108,16 @@ def test_theme_follows_system_and_switch(chromium: Browser, files: dict[str, Pat
     assert dark != light
     chromium.click(".theme label:nth-of-type(3)")
     assert chromium.run(BACKGROUND) == dark
-    chromium.show(files["probes-two"], scheme="light")
-    assert chromium.run(BACKGROUND) == dark, "the page must remember the switch"
+
+    def open_page() -> str:
+        chromium.show(files["probes-two"], scheme="light")
+        return chromium.run(BACKGROUND)
+
+    # Chromium passes a stored value to other pages asynchronously.
+    wait_until(lambda: open_page() == dark, 30, "the next page to use the chosen theme")
     chromium.click(".theme label:nth-of-type(1)")
     assert chromium.run(BACKGROUND) == light
+    wait_until(lambda: open_page() == light, 30, "the next page to use the system's theme")
 
 
 def test_pages_work_without_script(chromium: Browser, files: dict[str, Path], tmp_path: Path) -> None:
