@@ -85,6 +85,7 @@ def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path)
 
 
 @pytest.mark.lab
+@pytest.mark.breakages
 def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
     Mesh(lab).destroy()  # the benchmark needs clusters without Consul
     figures = _run("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
@@ -115,6 +116,7 @@ def test_bench_probes_compares_meshkit_with_other_probers(tmp_path: Path) -> Non
         assert min(rates[name] for name in ("meshkit", "blackbox", "cloudprober")) > 0
 
 
+@pytest.mark.breakages
 def test_bench_scale_measures_commands(tmp_path: Path) -> None:
     figures = _run("bench-scale", tmp_path)
     for command in ("status", "check"):
