@@ -39,7 +39,7 @@ def rotate(
     """Replace secrets of the federation without interrupting traffic.
 
     Without --if-due, the command changes nothing if a datacenter is unreachable or unhealthy. If a rotation is
-    interrupted, run the command again to finish it. Without a terminal, as in a CronJob, it asks for no confirmation.
+    interrupted, run the command again to finish it. Without a terminal, the command asks for no confirmation.
 
     With the official chart, the rotation of ca stops until you have restarted the pods of your applications. It prints
     the commands for that. Then run it again.

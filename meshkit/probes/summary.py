@@ -64,7 +64,8 @@ class Summary:
         if sample.rtt_s is not None:
             self.rtt.add(sample.rtt_s)
             self.rtt_source, self.rtt_error_s = sample.rtt_source, max(self.rtt_error_s, sample.rtt_error_s)
-        if latency_s := total_s if "processing" in sample.phases else sample.rtt_s:
+        latency_s = total_s if "processing" in sample.phases else sample.rtt_s  # see latency_of
+        if latency_s:
             self._add_jitter(latency_s)
 
     def _add_jitter(self, latency_s: float) -> None:

@@ -112,14 +112,14 @@ def read_markers(
     for place in namespaces:
         left = [context for context in contexts if context not in markers and context not in errors]
         found, failed = call_all({context: partial(read, context, place) for context in left}, TIMEOUT_S)
-        errors |= {context: _add_context(error, context) for context, error in failed.items()}
+        errors |= {context: _describe_timeout(error, context) for context, error in failed.items()}
         markers |= {context: marker for context, marker in found.items() if marker}
         layouts = (dc for marker in markers.values() for dc in marker.layout)
         namespaces += [name for name in dict.fromkeys(dc.namespace for dc in layouts) if name not in namespaces]
     return {context: markers[context] for context in contexts if context in markers}, errors
 
 
-def _add_context(error: MeshkitError, context: str) -> MeshkitError:
+def _describe_timeout(error: MeshkitError, context: str) -> MeshkitError:
     """Add the context and a hint to the error of a call that exceeded its deadline."""
     if isinstance(error, NoResponseError):
         error.scope = context

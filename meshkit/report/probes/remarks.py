@@ -28,6 +28,7 @@ CONNECTED_STATES: dict[TargetState, str] = {
     "target down": "target down: connects from all agents with usable results ({sources}) without a complete answer",
     "unknown": "path or target down: connects from {sources}, but gets no complete answer",
 }
+"""Texts for targets that accept connections, but then hang or close them."""
 
 
 def remarks(report: ProbeReport) -> Iterator[str]:
@@ -109,12 +110,14 @@ def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
 
 
 def _choose_texts(report: ProbeReport, status: TargetStatus) -> dict[TargetState, str]:
-    """Return the texts for how far all failing sources got. For layers, an answer can come from an earlier hop."""
+    """Return the texts for the furthest stage that all failing sources reached: an answer, a connection or neither."""
+    if status.probe in LAYERS:  # an answer can come from a hop before the target
+        return STATES
     series = (Series(source, status.destination, status.service, status.probe) for source in status.sources)
     reasons = [report.summaries[each].reasons.keys() if each in report.summaries else set() for each in series]
     answers = WRONG_DNS_ANSWERS if status.probe == "dns" else WRONG_ANSWERS
     for wanted, texts in ((answers, ANSWERED_STATES), (INCOMPLETE_ANSWERS, CONNECTED_STATES)):
-        if status.probe not in LAYERS and all(wanted & each for each in reasons):
+        if all(wanted & each for each in reasons):
             return texts
     return STATES
 
