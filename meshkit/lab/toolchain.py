@@ -1,6 +1,7 @@
 """Install the lab's tools in the cache, from official releases, from conda-forge or by building the tools from source.
 
-One Go module builds all tools, so that Go compiles common packages only once.
+One Go module builds most tools, so that Go compiles common packages only once. Consul needs older versions of these
+packages, so it has a module of its own.
 """
 
 from __future__ import annotations
@@ -37,6 +38,10 @@ GO_LOCK = MODULES / "go.lock"
 ENVOY_VERSION = "1.36.4"
 KUBERNETES_VERSION = "1.34.4"
 HELM_VERSION = "3.19.5"
+RELEASED_CONSUL_VERSION = "1.22.7"
+BUILT_CONSUL_VERSION = "1.14.11"
+"""The newest Consul that can be built from open source alone. The lab uses it if it can't download the release."""
+
 _KUBERNETES = "k8s.io/component-base/version"
 _HELM = "helm.sh/helm/v3"
 
@@ -80,9 +85,8 @@ LAB = Module(
         "etcd": "./etcd",
         "coredns": "./coredns",
         "helm": f"{_HELM}/cmd/helm",
-        "consul": "github.com/hashicorp/consul",
     },
-    600,
+    480,
     # Without versions, the API server reports v0.0.0-master, and charts with a kubeVersion refuse to install. Helm
     # would assume Kubernetes 1.20 in "helm template".
     f"-X {_KUBERNETES}.gitVersion=v{KUBERNETES_VERSION}"
@@ -90,6 +94,9 @@ LAB = Module(
     f" -X {_HELM}/internal/version.version=v{HELM_VERSION}"
     f" -X {_HELM}/pkg/chartutil.k8sVersionMajor=1 -X {_HELM}/pkg/chartutil.k8sVersionMinor=34",
 )
+CONSUL = Module("consul", {"consul": "github.com/hashicorp/consul"}, 150)
+TOOLS = {name: module for module in (LAB, CONSUL) for name in module.packages}
+"""The names of the lab's tools, with the modules that build them."""
 
 
 def install_all(observe: Observer = ignore, *, download: bool | None = None) -> None:
@@ -99,7 +106,7 @@ def install_all(observe: Observer = ignore, *, download: bool | None = None) -> 
     """
     releases = downloads.releases()
     if download is False:
-        build(LAB, LAB.packages, observe)
+        _build_tools(TOOLS, observe)
         for release in releases.values():
             release.path.unlink(missing_ok=True)
         conda.remove()
@@ -109,14 +116,25 @@ def install_all(observe: Observer = ignore, *, download: bool | None = None) -> 
         wanted = [releases[name] for name in names if name in releases and not releases[name].path.exists()]
         problems = downloads.install(wanted, observe)
         if problems:
-            problems += conda.install(LAB.packages, observe)
+            problems += conda.install(TOOLS, observe)
     if download and any(not release.path.exists() and not conda.path(release.tool).exists() for release in wanted):
         raise MeshkitError("; ".join(problems), hint="build the tools from source: meshkit lab tools --build")
     for problem in problems:
         observe(Note(problem, "lab"))
-    build(LAB, missing(), observe)
+    _build_tools(missing(), observe)
     for release in wanted:
         release.partial.unlink(missing_ok=True)
+
+
+def _build_tools(names: Collection[str], observe: Observer) -> None:
+    for module in (LAB, CONSUL):
+        build(module, [name for name in names if name in module.packages], observe)
+
+
+def get_consul_version() -> str:
+    """Return the version of the Consul that ``tool`` returns."""
+    release = downloads.releases().get("consul")
+    return RELEASED_CONSUL_VERSION if release and release.path.exists() else BUILT_CONSUL_VERSION
 
 
 def tool(name: str) -> Path:
@@ -130,13 +148,13 @@ def tool(name: str) -> Path:
 def missing() -> tuple[str, ...]:
     """Return the names of the lab's tools that are not installed."""
     paths = installed()
-    return tuple(name for name in LAB.packages if name not in paths)
+    return tuple(name for name in TOOLS if name not in paths)
 
 
 def installed() -> dict[str, Path]:
     """Return the paths of installed tools by name. Prefer official releases, then packages from conda-forge."""
-    built = {name: LAB.folder / name for name in LAB.packages}
-    packaged = {name: conda.path(name) for name in LAB.packages}
+    built = {name: module.folder / name for name, module in TOOLS.items()}
+    packaged = {name: conda.path(name) for name in TOOLS}
     official = {name: release.path for name, release in downloads.releases().items()}
     return {name: path for paths in (built, packaged, official) for name, path in paths.items() if path.exists()}
 

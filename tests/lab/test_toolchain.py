@@ -19,6 +19,8 @@ from meshkit.lab import downloads, preflight, toolchain
 from meshkit.lab.command import run
 
 LAB = toolchain.LAB
+CONSUL = toolchain.CONSUL
+TOOLS = toolchain.TOOLS
 
 
 pytestmark = pytest.mark.usefixtures("cache")
@@ -34,18 +36,25 @@ def program(path: Path, *lines: str) -> Path:
 
 def build(*tools: str) -> None:
     """Create empty files instead of building tools."""
-    LAB.folder.mkdir(parents=True, exist_ok=True)
     for name in tools:
-        (LAB.folder / name).touch()
+        TOOLS[name].folder.mkdir(parents=True, exist_ok=True)
+        (TOOLS[name].folder / name).touch()
 
 
-def test_module_pins_sources_by_checksum() -> None:
+@pytest.mark.parametrize("module", [LAB, CONSUL], ids=lambda module: module.name)
+def test_module_pins_sources_by_checksum(module: toolchain.Module) -> None:
     """The Go module has a go.sum file with checksums, and its go.mod requires all tools."""
-    required = re.findall(r"^(?:require )?\s*(\S+) v\S+", (LAB.sources / "go.mod").read_text(), re.MULTILINE)
-    assert (LAB.sources / "go.sum").stat().st_size > 0
-    for package in LAB.packages.values():
-        own = package.startswith("./") and (LAB.sources / package / "main.go").exists()
+    required = re.findall(r"^(?:require )?\s*(\S+) v\S+", (module.sources / "go.mod").read_text(), re.MULTILINE)
+    assert (module.sources / "go.sum").stat().st_size > 0
+    for package in module.packages.values():
+        own = package.startswith("./") and (module.sources / package / "main.go").exists()
         assert own or any(package == name or package.startswith(f"{name}/") for name in required), package
+
+
+def test_no_module_needs_parts_of_consul_that_are_not_open_source() -> None:
+    text = "".join(path.read_text() for path in toolchain.MODULES.glob("*/go.*"))
+    assert set(re.findall(r"hashicorp/consul v([\d.]+)", text)) == {toolchain.BUILT_CONSUL_VERSION}
+    assert re.findall(r"consul/(?:envoyextensions|troubleshoot)", text) == []
 
 
 def test_versions_in_go_mod_match_linker_flags() -> None:
@@ -58,7 +67,7 @@ def test_versions_in_go_mod_match_linker_flags() -> None:
 def test_releases_have_versions_of_go_mod() -> None:
     """Each tool has a release for each supported architecture."""
     rows = [line.split() for line in downloads.RELEASES.read_text().splitlines()[1:]]
-    assert sorted((name, machine) for name, machine, _, _ in rows) == sorted(product(LAB.packages, preflight.MACHINES))
+    assert sorted((name, machine) for name, machine, _, _ in rows) == sorted(product(TOOLS, preflight.MACHINES))
     modules = {
         "etcd": "go.etcd.io/etcd/server/v3",
         "coredns": "github.com/coredns/coredns",
@@ -66,6 +75,7 @@ def test_releases_have_versions_of_go_mod() -> None:
         "consul": "github.com/hashicorp/consul",
     }
     required = re.findall(r"^\t(\S+ v\S+)", (LAB.sources / "go.mod").read_text(), re.MULTILINE)
+    required.append(f"{modules['consul']} v{toolchain.RELEASED_CONSUL_VERSION}")
     for name, _, sha256, url in rows:
         (version,) = set(re.findall(r"\d+\.\d+\.\d+", url))
         assert f"{modules.get(name, 'k8s.io/kubernetes')} v{version}" in required
@@ -90,7 +100,7 @@ def test_changed_build_settings_change_folder(changed: toolchain.Module) -> None
     assert changed.folder != LAB.folder
 
 
-@pytest.mark.parametrize("file", ["go.sum", "coredns/main.go", "discover/discover.go"])
+@pytest.mark.parametrize("file", ["go.sum", "coredns/main.go"])
 def test_changed_source_changes_folder(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, file: str) -> None:
     """The folder depends on the content of the sources, but not on their path."""
     before = LAB.folder
@@ -107,8 +117,8 @@ def test_changed_expected_time_keeps_folder() -> None:
 
 
 def test_missing_lists_tools_without_binary() -> None:
-    assert toolchain.missing() == tuple(LAB.packages)
-    build(*LAB.packages)
+    assert toolchain.missing() == tuple(TOOLS)
+    build(*TOOLS)
     assert toolchain.missing() == ()
     toolchain.tool("kubelet").unlink()
     assert toolchain.missing() == ("kubelet",)
@@ -125,10 +135,10 @@ def test_missing_tool_has_hint(name: str) -> None:
 def mirror(site: Site, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Site:
     """Run a mirror with a release of each tool."""
     table = tmp_path / "releases.txt"
-    site.files = {f"{HOST}/{name}": GOOD + name.encode() for name in LAB.packages}
+    site.files = {f"{HOST}/{name}": GOOD + name.encode() for name in TOOLS}
     rows = [
         f"{name} {platform.machine()} {hashlib.sha256(site.files[f'{HOST}/{name}']).hexdigest()} https:/{HOST}/{name}\n"
-        for name in LAB.packages
+        for name in TOOLS
     ]
     table.write_text("".join(rows))
     monkeypatch.setattr(downloads, "RELEASES", table)
@@ -173,6 +183,17 @@ def test_only_tools_without_download_are_built(mirror: Site, compiler: Path) -> 
     }
 
 
+def test_consul_is_older_only_without_its_download(mirror: Site, compiler: Path) -> None:
+    release = mirror.files.pop(f"{HOST}/consul")
+    toolchain.install_all()
+    assert compiler.read_text() == "github.com/hashicorp/consul\n"
+    assert toolchain.get_consul_version() == "1.14.11"
+    mirror.files[f"{HOST}/consul"] = release
+    toolchain.install_all(download=True)
+    assert toolchain.tool("consul").read_bytes() == release
+    assert toolchain.get_consul_version() == "1.22.7"
+
+
 CONDA = (
     'while [ "$1" != --prefix ]; do shift; done; mkdir -p "$2/bin" "$CONDA_PKGS_DIRS"',
     'for name in kubelet kubeadm; do echo conda >"$2/bin/$name"; done',
@@ -203,7 +224,7 @@ def test_failure_of_conda_forge_is_reported(mirror: Site, compiler: Path) -> Non
 
 
 def test_download_option_never_builds(mirror: Site, compiler: Path) -> None:
-    build(*LAB.packages)
+    build(*TOOLS)
     del mirror.files[f"{HOST}/etcd"]
     with pytest.raises(MeshkitError, match="can't install etcd") as raised:
         toolchain.install_all(download=True)
@@ -217,7 +238,7 @@ def test_build_option_replaces_downloaded_tools(mirror: Site, compiler: Path) ->
     mirror.requests.clear()
     toolchain.install_all(download=False)
     assert compiler.exists()
-    assert {path.parent for path in toolchain.installed().values()} == {LAB.folder}
+    assert {path.parent for path in toolchain.installed().values()} == {LAB.folder, CONSUL.folder}
     assert mirror.requests == []
 
 
@@ -250,7 +271,7 @@ def test_failed_build_shows_command_and_output(monkeypatch: pytest.MonkeyPatch, 
         toolchain.install_all(download=False)
     assert f"$ {go} build" in raised.value.detail
     assert "no space left" in raised.value.detail
-    assert toolchain.missing() == tuple(LAB.packages)
+    assert toolchain.missing() == tuple(TOOLS)
 
 
 def test_build_creates_missing_tools_and_reports_progress(compiler: Path) -> None:
