@@ -1,0 +1,99 @@
+"""Run the charts' start scripts in a folder, with replacements for consul and curl that log their arguments."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from charts.rendering import CHARTS
+
+SERVER = "consul/files/server.sh"
+GATEWAY = "consul/files/gateway.sh"
+SIDECAR = "mesh-probe/files/sidecar.sh"
+TOKENS = ("initial_management", "agent", "dns")
+
+_TLS = {"common_tls_context": {"validation_context": {"trusted_ca": {"inline_string": "-----BEGIN CERTIFICATE-----"}}}}
+_OPTIONS = {"HttpProtocolOptions": {"explicit_http_config": {"http2_protocol_options": {}}}}
+CLUSTER = {"transport_socket": {"typed_config": _TLS}, "typed_extension_protocol_options": _OPTIONS}
+"""The parts of Envoy's cluster for Consul's servers that the scripts edit, as Consul 1.22 writes them."""
+
+OLD_CLUSTER = {"transport_socket": {"typed_config": _TLS}, "http2_protocol_options": {}}
+
+CONSUL = """#!/bin/sh
+case "$*" in
+  validate*) shift 2; ! grep -qE "$UNKNOWN" "$@"; exit ;;
+  *-help) echo '  -ignore-envoy-compatibility' | grep -vE "$UNKNOWN"; exit 0 ;;
+  *-bootstrap) cat cluster.json ;;
+esac
+echo "consul $*" >> calls
+env > environment
+"""
+CURL = """#!/bin/sh
+echo "curl $*" >> calls
+for word; do case $word in @*.json) tr -d '\\n' < "${word#@}" >> bodies; echo >> bodies ;; esac; done
+echo '{"ActiveRootID": "a1"}'
+"""
+ENVIRONMENT = {
+    "CONSUL_HTTP_TOKEN_FILE": "secrets/agent/value",
+    "CONSUL_CACERT": "/consul/tls/ca/ca.crt",
+    "CONSUL_TLS_SERVER_NAME": "server.aks.consul",
+    "SERVER_HOST": "consul-server-api",
+    "LAN_ADDRESS": "192.0.2.10",
+    "WAN_ADDRESS": "192.0.2.1:443",
+    "POD_IP": "192.0.2.20",
+    "PROXY_ID": "proxy",
+    "NODE_NAME": "node",
+}
+
+
+@dataclass(frozen=True)
+class Run:
+    """A script that has ended. ``folder`` replaces the root of its container's file system."""
+
+    folder: Path
+    code: int
+    output: str
+
+    def read(self, name: str) -> str:
+        """Return the text of a file. ``calls`` has the command lines, and ``bodies`` has the requests' bodies."""
+        return (self.folder / name).read_text()
+
+    def parse(self, name: str) -> Any:
+        """Return the content of a JSON file."""
+        return json.loads(self.read(name))
+
+
+def run(folder: Path, script: str, *, unknown: str = "nothing", cluster: object = CLUSTER) -> Run:
+    """Run a script. ``unknown`` is a pattern for the configuration keys and flags that Consul's version lacks."""
+    files = {
+        "bin/consul": CONSUL,
+        "bin/curl": CURL,
+        "cluster.json": json.dumps(cluster, indent=2),
+        "secrets/gossip/value": "a2V5\n",
+        "config/spare-entries": "3",
+        "config/spare.json": '{"ID": "spare-@NUMBER@"}',
+        **{f"secrets/{name}/value": f"{name}-token\n" for name in TOKENS},
+        **{f"config/{name}.json": json.dumps({"ID": name}) for name in ("registration", "service", "sidecar")},
+    }
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+        (folder / name).chmod(0o700)
+    for name in ("envoy", "consul/secret-config"):
+        (folder / name).mkdir(parents=True)
+    text = re.sub(r"(?<=[ =\"])/(?=envoy\b|config/|secrets/|consul/secret-config)", "", (CHARTS / script).read_text())
+    done = subprocess.run(
+        ["sh", "-c", text, script, "-node=consul-server-0"],
+        cwd=folder,
+        env=ENVIRONMENT | {"PATH": f"{folder / 'bin'}:{os.environ['PATH']}", "UNKNOWN": unknown},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        check=False,
+    )
+    return Run(folder, done.returncode, done.stdout)
