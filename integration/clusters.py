@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import preloaded
+import pytest
 
-from meshkit.lab import cluster_registry, node, toolchain
+from meshkit.consul.capabilities import Capability
+from meshkit.lab import cluster_registry, images, node, toolchain
 from meshkit.lab.traffic import settings
 from meshkit.lab.waiting import wait_until
 
@@ -39,8 +41,16 @@ GO_RUNTIME = {"GOGC": "400", "GOMAXPROCS": "1"}
 """Settings with which Kubernetes, Helm and kubectl need more memory, but a quarter less CPU time."""
 
 WEB_PORT = 8080
-CONSUL_IMAGE = "hashicorp/consul:1.22.7"
+CONSUL_IMAGE = images.get_consul_image()
 """Consul image for pods that tests create. All nodes of the lab have the image, and it contains a shell."""
+
+CONSUL_VERSION = toolchain.get_consul_version()
+
+
+def needs(capability: Capability) -> pytest.MarkDecorator:
+    """Return a mark that skips a test if the lab's Consul is too old."""
+    reason = f"needs Consul {capability.since} or later for {capability.name}, but the lab has {CONSUL_VERSION}"
+    return pytest.mark.skipif(capability.is_missing_in(CONSUL_VERSION), reason=reason)
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,8 @@ DEFAULT_NAMESPACE = "consul"
 DEFAULT_FEDERATION = "mesh"
 LIGHT_CHART, OFFICIAL_CHART = "light", "hashicorp"
 GATEWAY_PORT = 443
+CONSUL_VERSION_LABEL = "meshkit.dev/consul-version"
+"""The label of a lab node with the version of its Consul image."""
 
 
 def host_port(host: str, port: int) -> str:
@@ -50,7 +52,7 @@ class Datacenter:
     api_server: str = ""
     """The URL at which the primary's Consul servers reach this cluster's API server, for the official chart."""
     consul_version: str = ""
-    """The Consul version that ``meshkit upgrade`` installed, or empty."""
+    """The Consul version that ``meshkit upgrade`` installed or that a lab cluster needs, or empty."""
     chart_version: str = ""
     chart_path: str = ""
     """``chart_version`` and ``chart_path`` override the federation's chart during an upgrade."""
@@ -200,6 +202,8 @@ class ConsulState:
     failovers: tuple[ServiceFailover, ...] = ()
     accessible: frozenset[str] = frozenset()
     """Services, or ``*``, to which an intention allows connections."""
+    version: str = ""
+    """The oldest Consul version among this datacenter's servers."""
 
 
 @dataclass(frozen=True)
@@ -215,6 +219,7 @@ class DatacenterState:
     namespace: str = DEFAULT_NAMESPACE
     version: str = ""
     consul_version: str = ""
+    """The oldest version that the Consul servers report, or empty if none responds."""
     platform: str = ""
     skew_s: float = 0.0
     servers: tuple[ServerState, ...] = ()

@@ -134,7 +134,7 @@ def test_missing_image_gets_clear_error(w, via):
 def test_containers_that_ended_are_not_reused(w):
     w.client()
     target = url(w)
-    assert "executable file not found" in w.run(target, "--yes", "--image", images.CONSUL).stderr
+    assert "executable file not found" in w.run(target, "--yes", "--image", images.get_consul_image()).stderr
     assert w.trace(target)["verdict"] == "healthy"
     name = w.get("Pod", w.source)["spec"]["ephemeralContainers"][-1]["name"]
     w.lab.kubectl(HERE, "-n", SPACE, "exec", w.source, "-c", name, "--", "kill", "1", check=False)

@@ -72,7 +72,7 @@ def versions(mesh: Mesh) -> dict[str, str]:
 
 def _change_tag(folder: Path, version: str) -> Path:
     """Return an archive of the lab's Consul image with another tag."""
-    consul = next(image for image in images.catalog() if image.name == images.CONSUL)
+    consul = next(image for image in images.catalog() if image.name == images.get_consul_image())
     path = folder / f"consul-{version}.tar"
     images._write_archive(replace(consul, name=consul.name.replace(OLD, version)), path)
     return path

@@ -300,6 +300,7 @@ class Member:
     datacenter: str
     status: str
     address: str
+    version: str = ""
 
 
 @dataclass(frozen=True)

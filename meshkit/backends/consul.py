@@ -105,7 +105,13 @@ class ConsulClient:
     def _members(self, *, wan: bool) -> Sequence[Member]:
         members = self._call(lambda: self._client.agent.members(wan=wan))
         return [
-            Member(entry["Name"], entry["Tags"].get("dc", ""), SERF_STATUS.get(entry["Status"], "none"), entry["Addr"])
+            Member(
+                name=entry["Name"],
+                datacenter=entry["Tags"].get("dc", ""),
+                status=SERF_STATUS.get(entry["Status"], "none"),
+                address=entry["Addr"],
+                version=entry["Tags"].get("build", "").partition(":")[0],  # a commit follows the colon
+            )
             for entry in members
         ]
 

@@ -71,7 +71,6 @@ CHECKS = (
         "HashiCorp still supports the Consul version of each datacenter",
         f"upgrade Consul: meshkit upgrade --consul-version {official.consul_version(official.VERSIONS[-1])}",
         _find_unsupported,
-        "cluster",
         on_failure="warn",
     ),
 )

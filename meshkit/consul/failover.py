@@ -6,10 +6,12 @@ unreachable (consul#9811). So meshkit also adds an extension to proxy-defaults t
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 from meshkit.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER, Entry, create_entry, writable
+from meshkit.errors import MeshkitError
 from meshkit.model import ServiceFailover
 
 CONNECT_TIMEOUT_S = 1
@@ -50,6 +52,16 @@ They are a separate extension, because all releases recognize the first extensio
 
 _NAME = "builtin/property-override"
 _ANY_SUBSET = "*"
+
+
+def find_version_problems(versions: Mapping[str, str]) -> Iterator[MeshkitError]:
+    """Yield an error for each Consul version that is too old for failover. The keys are datacenters."""
+    for version in sorted(filter(ENVOY_EXTENSIONS.is_missing_in, set(versions.values()))):
+        yield MeshkitError(
+            f"failover needs Consul {ENVOY_EXTENSIONS.since} or later, but the servers have version {version}",
+            hint="use a newer Consul, or expose the Service, which fails over with any version: meshkit expose --help",
+            scope=", ".join(name for name, found in versions.items() if found == version),
+        )
 
 
 def parse(proxy_defaults: Sequence[Entry], resolvers: Sequence[Entry]) -> tuple[ServiceFailover, ...]:

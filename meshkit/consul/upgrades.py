@@ -22,6 +22,9 @@ SOURCE = str(_FACTS["source"])
 SERIES = tuple(_FACTS["series"])
 """The supported release series, oldest first."""
 
+LAB_SERIES = "1.14"
+"""The series that a lab builds from source. It can change only its patch release."""
+
 
 def is_version(text: str) -> bool:
     """Return whether a text is a version such as 1.22.7 or 1.22.0-rc1."""
@@ -37,6 +40,8 @@ def get_series(version: str) -> str:
 def explain_refusal(current: str, wanted: str) -> str:
     """Return why an upgrade is not supported, or an empty string."""
     before, after = get_series(current), get_series(wanted)
+    if before == after == LAB_SERIES:
+        return ""
     for version, its_series in ((current, before), (wanted, after)):
         if its_series not in SERIES:
             first, last = SERIES[0], SERIES[-1]
@@ -56,7 +61,7 @@ def explain_refusal(current: str, wanted: str) -> str:
 def explain_end_of_support(version: str, today: date) -> str:
     """Return why HashiCorp no longer supports a version, or an empty string."""
     series = get_series(version)
-    if series not in SERIES:
+    if series not in (LAB_SERIES, *SERIES):
         return ""
     end = _FACTS["support_ends"].get(series)
     if end is None:  # HashiCorp lists only supported series

@@ -107,7 +107,7 @@ def consul_values(federation: Federation, datacenter: Datacenter, addresses: Map
 def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -> Values:
     """Return the values for the probe's release. ``archive`` is the ConfigMap with the agent's program."""
     values = {
-        **_images(federation, datacenter),
+        **choose_probe_images(federation, datacenter),
         "service": probe_service(datacenter.name),
         "datacenter": datacenter.name,
         "consulName": CONSUL_RELEASE,
@@ -124,7 +124,7 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -
 
 def schedule_values(federation: Federation, datacenter: Datacenter, archive: str) -> Values:
     """Return the values for the schedule's release, except for the list of probes."""
-    ours = {key: value for key, value in _images(federation, datacenter).items() if key in SCHEDULE_IMAGES}
+    ours = {key: value for key, value in choose_probe_images(federation, datacenter).items() if key in SCHEDULE_IMAGES}
     theirs = {key: datacenter.probe[key] for key in SCHEDULE_IMAGES if key in datacenter.probe}
     return {
         **ours,
@@ -284,7 +284,7 @@ def _extra_config(datacenter: Datacenter) -> str:
     return json.dumps({"disable_update_check": True, "retry_interval_wan": "3s", **over})
 
 
-def _images(federation: Federation, datacenter: Datacenter) -> Values:
+def choose_probe_images(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the probe's image values, from the user's values for Consul or from the mirror."""
     theirs = datacenter.values.get("global")
     own = images.get_probe_images(federation, datacenter)

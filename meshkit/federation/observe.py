@@ -12,7 +12,7 @@ from functools import partial
 from itertools import permutations
 
 from meshkit.backends.base import Consul, Kube, Manifest, Ref
-from meshkit.consul import acl, config_entries, failover, gateway, images, internal_gateway
+from meshkit.consul import acl, capabilities, config_entries, failover, gateway, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
@@ -71,9 +71,10 @@ def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
     """Return the state of a datacenter. Raise MeshkitError if its cluster can't be read."""
     state = _read_cluster(context, dc)
     try:
-        return replace(state, consul=_read_consul(context.consul(dc.name), dc, neighbor.name))
+        consul = _read_consul(context.consul(dc.name), dc, neighbor.name)
     except MeshkitError as error:
         return replace(state, consul_error=error.message)
+    return replace(state, consul=consul, consul_version=consul.version)
 
 
 def create_unreadable_state(dc: Datacenter, error: str) -> DatacenterState:
@@ -106,7 +107,6 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         dc.primary,
         dc.namespace,
         version=kube.version(),
-        consul_version=images.get_server_version(pods[0]["spec"]["containers"]) if pods else "",
         platform=dc.platform,
         skew_s=(time - now).total_seconds(),
         servers=_create_servers(pods),
@@ -177,6 +177,7 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
         wan_addresses={member.name: member.address for member in members},
         failovers=failover.parse(defaults, consul.config_entries(RESOLVER)),
         accessible=frozenset(allowed | {name for _, name in config_entries.find_permission_pairs(rules)}),
+        version=capabilities.find_oldest_version(members, dc.name),
     )
 
 

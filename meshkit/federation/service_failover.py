@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import TypeVar
 
 from meshkit.backends.base import Consul, Manifest
 from meshkit.changes import Change
-from meshkit.consul import failover
+from meshkit.consul import capabilities, failover
 from meshkit.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
@@ -22,14 +23,19 @@ from meshkit.model import Datacenter, ServiceFailover
 
 TASK = "failover"
 READ_S, REPLICATION_S = 10.0, 15.0
+T = TypeVar("T")
 
 
 def list_failovers(context: Context) -> tuple[ServiceFailover, ...]:
     """Return the failover settings of all services, from the first datacenter that responds."""
-    results, errors = call_all({TASK: create_calls(context, read)}, READ_S)
+    return _read_anywhere(context, read)
+
+
+def _read_anywhere(context: Context, request: Callable[[Consul], T]) -> T:
+    results, errors = call_all({TASK: create_calls(context, request)}, READ_S)
     if errors:
         raise errors[TASK]
-    found: tuple[ServiceFailover, ...] = results[TASK]
+    found: T = results[TASK]
     return found
 
 
@@ -38,14 +44,24 @@ def read(consul: Consul) -> tuple[ServiceFailover, ...]:
     return failover.parse(consul.config_entries(PROXY_DEFAULTS), consul.config_entries(RESOLVER))
 
 
+def check_versions(context: Context) -> None:
+    """Raise MeshkitError if the Consul servers of a datacenter are too old for failover."""
+    members = _read_anywhere(context, lambda consul: consul.wan_members())
+    names = (dc.name for dc in context.federation.datacenters)
+    versions = {name: capabilities.find_oldest_version(members, name) for name in names}
+    for problem in failover.find_version_problems(versions):
+        raise problem
+
+
 def resolve(context: Context, service: str, datacenters: Sequence[str]) -> ServiceFailover:
     """Return a service's failover settings with these datacenters.
 
     Without ``datacenters``, order the datacenters that have the service by latency. If fewer than two have the service,
-    order all datacenters.
+    order all datacenters. Raise MeshkitError if Consul is too old.
     """
     for name in datacenters:
         find_datacenter(context, name)
+    check_versions(context)
     known = [dc.name for dc in context.federation.datacenters]
     catalogs, _ = call_all(
         {dc.name: create_catalog_calls(context, dc) for dc in context.federation.datacenters}, READ_S

@@ -6,9 +6,10 @@ import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from meshkit.lab import cgroups, images, pki
+from meshkit.lab import cgroups, images, pki, toolchain
 from meshkit.lab.command import run
 from meshkit.lab.topology import Node
+from meshkit.model import CONSUL_VERSION_LABEL
 
 DNS_HOST = "0.10"
 """Last two octets of the DNS Service's address."""
@@ -167,6 +168,7 @@ def _kubelet(node: Node) -> list[str]:
         f"--root-dir={node.folder / 'kubelet'}",
         f"--hostname-override={node.name}",
         f"--node-ip={node.address}",
+        f"--node-labels={CONSUL_VERSION_LABEL}={toolchain.get_consul_version()}",
         "--housekeeping-interval=5m",  # nothing reads the containers' statistics
     ]
 

@@ -32,7 +32,6 @@ UNUSED_S = 7 * 24 * 3600.0
 
 PAUSE = "meshkit.local/pause:1"
 COREDNS = "meshkit.local/coredns:1"
-CONSUL = "docker.io/hashicorp/consul:1.22.7"
 ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
 PYTHON = "docker.io/library/python:3.13-slim"
 LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
@@ -56,6 +55,11 @@ class Image:
     """Whether files in the image keep their modification time. Python needs the time to use compiled modules."""
 
 
+def get_consul_image() -> str:
+    """Return the name of Consul's image, whose tag is the version of the installed program."""
+    return f"docker.io/hashicorp/consul:{toolchain.get_consul_version()}"
+
+
 def catalog() -> tuple[Image, ...]:
     """Return the images that each lab cluster needs. Raise MeshkitError if a tool is not installed."""
     tool = toolchain.tool
@@ -68,7 +72,7 @@ def catalog() -> tuple[Image, ...]:
         Image(PAUSE, {}, "65535:65535", ("/bin/sleep", "infinity")),
         Image(COREDNS, {"/coredns": tool("coredns")}, "0", ("/coredns",), shell=False),
         Image(
-            CONSUL,
+            get_consul_image(),
             consul,
             "100:1000",
             ("/bin/consul",),

@@ -9,6 +9,18 @@ from meshkit.consul.names import SERVER_CERT
 from meshkit.model import CertificateState, DatacenterState, FederationState, host_port
 from meshkit.report.formatting import NOTHING, Table, format_time
 
+COLUMNS = (
+    "datacenter",
+    "role",
+    "context",
+    "kubernetes",
+    "servers",
+    "leader",
+    "gateway",
+    "gateways",
+    "cert ends",
+    "consul",
+)
 MAX_LINKS = 20
 """Maximum number of links that the table lists completely. With more links, the table lists only broken links."""
 
@@ -29,8 +41,7 @@ def as_json(seen: FederationState) -> dict[str, Any]:
 
 def as_tables(seen: FederationState) -> Iterator[Table]:
     """Yield a table of datacenters and a table of links. If there are over MAX_LINKS links, list only broken links."""
-    columns = ("datacenter", "role", "context", "kubernetes", "servers", "leader", "gateway", "gateways", "cert ends")
-    yield columns, [_row(dc) for dc in seen.datacenters]
+    yield COLUMNS, [_row(dc) for dc in seen.datacenters]
     shown = seen.links if len(seen.links) <= MAX_LINKS else [link for link in seen.links if not link.healthy]
     if shown:
         rows = [(link.source, link.target, "healthy" if link.healthy else "broken", link.reason) for link in shown]
@@ -63,6 +74,7 @@ def _row(dc: DatacenterState) -> tuple[str, ...]:
         host_port(dc.gateway.address, dc.gateway.port) if dc.gateway.address else NOTHING,
         f"{dc.gateway.ready}/{dc.gateway.desired}",
         f"{ends.not_after:%Y-%m-%d}" if ends else NOTHING,
+        dc.consul_version or NOTHING,
     )
 
 
@@ -79,6 +91,7 @@ def _datacenter(dc: DatacenterState) -> dict[str, Any]:
         "context": dc.context,
         "primary": dc.primary,
         "kubernetes": dc.version,
+        "consul": dc.consul_version,
         "servers": [{"name": s.name, "healthy": s.healthy, "leader": s.name == leader} for s in dc.servers],
         "gateway": {
             "address": dc.gateway.address,

@@ -18,8 +18,8 @@ from typing import Any
 from meshkit.backends.base import Manifest, Ref
 from meshkit.consul import envoy, placement
 from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
-from meshkit.consul.images import get_probe_images
 from meshkit.consul.names import CA, SERVER_API
+from meshkit.consul.values import choose_probe_images
 from meshkit.errors import MeshkitError
 from meshkit.events import Progress
 from meshkit.federation import service_failover
@@ -131,7 +131,7 @@ def _install_datacenter(
 def _create_values(context: Context, part: Part) -> dict[str, Any]:
     official = context.federation.official
     values: dict[str, Any] = {
-        **get_probe_images(context.federation, part.datacenter),
+        **choose_probe_images(context.federation, part.datacenter),
         **placement.get_probe_values(part.datacenter),
         **part.values,
         "datacenter": part.datacenter.name,

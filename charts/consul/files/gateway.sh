@@ -20,14 +20,28 @@ pause() {
   sleep 0.25
 }
 
-last=
-until reason=$(curl --silent --show-error --fail-with-body --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
-  --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" --request PUT --header "@$work/header" \
-  --data-binary "@$work/registration.json" "https://$CONSUL_TLS_SERVER_NAME:8501/v1/catalog/register" 2>&1); do
-  code=$?
-  [ "$reason" = "$last" ] || echo "not registered yet: $reason"
-  last=$reason
-  pause "$code"
+register() {
+  last=
+  until reason=$(curl --silent --show-error --fail-with-body --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
+    --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" --request PUT --header "@$work/header" \
+    --data-binary "@$work/$1" "https://$CONSUL_TLS_SERVER_NAME:8501/v1/catalog/register" 2>&1); do
+    code=$?
+    [ "$reason" = "$last" ] || echo "not registered yet: $reason"
+    last=$reason
+    pause "$code"
+  done
+}
+
+echo '{"data_dir": "/tmp", "bind_addr": "127.0.0.1", "performance": {"enable_xds_load_balancing": false}}' > "$work/xds.json"
+spare_entries=0
+consul validate -quiet "$work/xds.json" > /dev/null 2>&1 || spare_entries=$(cat /config/spare-entries)
+
+register registration.json
+# Servers without that setting limit their xDS streams by the number of Envoys in the catalog, where all gateway pods
+# share one entry.
+for number in $(seq "$spare_entries"); do
+  sed -e "s/@NUMBER@/$number/" -e "s/@LAN_ADDRESS@/$LAN_ADDRESS/" /config/spare.json > "$work/spare.json"
+  register spare.json
 done
 rm "$work/header"
 echo "registered with LAN address $LAN_ADDRESS and WAN address $WAN_ADDRESS"
@@ -39,19 +53,31 @@ until roots=$(curl --silent --fail --connect-timeout "$connect_s" --max-time 5 -
   pause $?
 done
 
+# Older versions of Consul don't check Envoy's version, and lack this flag.
+any_envoy=-ignore-envoy-compatibility
+consul connect envoy -help 2>&1 | grep -q -e "$any_envoy" || any_envoy=
 CONSUL_HTTP_ADDR="https://$SERVER_HOST:8501" consul connect envoy -gateway=mesh -proxy-id=mesh-gateway \
   -node-name="$NODE_NAME" -grpc-addr="https://$SERVER_HOST:8503" -grpc-ca-file="$CONSUL_CACERT" \
-  -envoy-ready-bind-address="$POD_IP" -envoy-ready-bind-port=20200 -ignore-envoy-compatibility \
+  -envoy-ready-bind-address="$POD_IP" -envoy-ready-bind-port=20200 $any_envoy \
   -bootstrap > "$work/bootstrap.json"
+
+edit() { # edit PATTERN REPLACEMENT: change the bootstrap configuration, which has another shape in some versions
+  if ! grep -q "$1" "$work/bootstrap.json"; then
+    echo "can't adapt Envoy's bootstrap configuration from this Consul version: no line matches $1"
+    exit 1
+  fi
+  sed -i "s|$1|$2|" "$work/bootstrap.json"
+}
 
 # Before Consul 1.21, a server with too many xDS streams tells Envoy to use another one. Envoy then needs a new connection,
 # because the old one always leads to the same server.
-sed -i 's/"explicit_http_config": {/"common_http_protocol_options": {"max_requests_per_connection": 1}, &/' \
-  "$work/bootstrap.json"
+protocol='"explicit_http_config": {'
+grep -q "$protocol" "$work/bootstrap.json" || protocol='"http2_protocol_options": {'
+edit "$protocol" '"common_http_protocol_options": {"max_requests_per_connection": 1}, &'
 
 # Ping the server, because the connection stays open if the server's node is lost. Envoy would then keep its old
 # configuration forever. Consul closes connections with pings more often than every 15 s.
-sed -i 's/"http2_protocol_options": {/&"connection_keepalive": {"interval": "16s", "timeout": "8s"}/' "$work/bootstrap.json"
+edit '"http2_protocol_options": {' '&"connection_keepalive": {"interval": "16s", "timeout": "8s"}'
 
 # Read the servers' CA from its file, also after meshkit has replaced it. The bootstrap configuration contains a copy, with
 # which Envoy could not connect again until it restarts.
@@ -59,5 +85,6 @@ cat > "$work/ca.json" << END
 {"resources": [{"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret", "name": "ca",
   "validation_context": {"trusted_ca": {"filename": "$CONSUL_CACERT"}, "watched_directory": {"path": "${CONSUL_CACERT%/*}"}}}]}
 END
-sed -i -e 's/"validation_context": {/"validation_context_sds_secret_config": {"name": "ca",/' -e 's/"trusted_ca": {/"sds_config": {/' \
-  -e "s|\"inline_string\": \"-----BEGIN.*|\"path_config_source\": {\"path\": \"$work/ca.json\"}|" "$work/bootstrap.json"
+edit '"validation_context": {' '"validation_context_sds_secret_config": {"name": "ca",'
+edit '"trusted_ca": {' '"sds_config": {'
+edit '"inline_string": "-----BEGIN.*' "\"path_config_source\": {\"path\": \"$work/ca.json\"}"

@@ -14,6 +14,10 @@
   "Proxy" (dict "Config" (dict "envoy_gateway_no_default_bind" true "envoy_gateway_bind_addresses" $bind)) }}
 # One registration for all replicas, because they share the Service's address and the public address.
 {{- $registration := dict "Node" $name "Address" "@LAN_ADDRESS@" "Service" $service | toPrettyJson }}
+{{- /* See gateway.sh. An ingress gateway without a config entry counts as an Envoy, but no route leads to it. */}}
+{{- $spare := dict "Kind" "ingress-gateway" "ID" "spare-@NUMBER@" "Service" "mesh-gateway" "Port" (int $gateway.service.port) }}
+{{- /* Each server must accept the old and the new pods of a rollout, also those of the mesh probe. */}}
+{{- $spareEntries := mul .Values.server.replicas (add (mul 2 $gateway.replicas) 4) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -23,6 +27,8 @@ metadata:
 data:
   registration.json: |
     {{- $registration | nindent 4 }}
+  spare.json: {{ dict "Node" $name "Address" "@LAN_ADDRESS@" "Service" $spare | toJson | squote }}
+  spare-entries: "{{ $spareEntries }}"
   gateway.sh: |
     {{- .Files.Get "files/gateway.sh" | nindent 4 }}
   drain.sh: |

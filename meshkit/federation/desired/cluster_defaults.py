@@ -1,18 +1,19 @@
-"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer and numbers of pods."""
+"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer, pods and Consul version."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
+from meshkit.consul import images
 from meshkit.consul.placement import get_placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.cluster_features import read_features
 from meshkit.federation.context import Context
 from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
-from meshkit.model import Datacenter
+from meshkit.model import CONSUL_VERSION_LABEL, Datacenter
 from meshkit.platforms import platform_detection
-from meshkit.platforms.catalog import get_catalog
+from meshkit.platforms.catalog import get_catalog, get_platform
 from meshkit.platforms.platform_detection import ClusterAttributes
 
 SERVERS, GATEWAYS = 3, 2
@@ -47,6 +48,24 @@ def complete(context: Context, datacenter: Datacenter) -> Datacenter:
         platform=platform.key if platform else "",
         load_balancer=balancer.key if balancer else "",
     )
+
+
+def choose_consul(context: Context, datacenter: Datacenter) -> Datacenter:
+    """Return the datacenter with the Consul version of its nodes, if they can't pull the light chart's image."""
+    platform = get_platform(datacenter.platform)
+    if not platform or not platform.fixed_consul or images.get_user_image(datacenter.values):
+        return datacenter
+    try:
+        nodes = context.kube[datacenter.name].list_metadata("Node", "", selector=CONSUL_VERSION_LABEL)
+    except MeshkitError:
+        return datacenter
+    default = images.get_version(images.CONSUL)
+    version = nodes[0]["labels"][CONSUL_VERSION_LABEL] if nodes else default
+    if version == default:
+        return datacenter
+    context.observe(Note(f"using Consul {version}, because the lab has no image of {default}", datacenter.name))
+    values = images.pin_version(datacenter.values, version, context.federation.image_registry)
+    return replace(datacenter, values=values, consul_version=version)
 
 
 def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity) -> Datacenter:

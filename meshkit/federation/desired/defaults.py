@@ -38,6 +38,9 @@ def resolve_defaults(context: Context) -> Context:
             datacenters=tuple(replace(dc, api_server=servers[dc.name]) for dc in federation.datacenters),
         )
         federation = gateway_api.exclude_existing_crds(replace(context, federation=federation))
+    else:
+        chosen = context.each(lambda dc: cluster_defaults.choose_consul(context, dc), federation.datacenters)
+        federation = replace(federation, datacenters=tuple(chosen[dc.name] for dc in federation.datacenters))
     return replace(context, federation=federation)
 
 

@@ -94,7 +94,7 @@ def _keep_cluster_facts(dc: Datacenter, before: Datacenter) -> Datacenter:
 
 
 def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datacenter:
-    """Return a datacenter with the Consul version that ``meshkit upgrade`` installed, if any."""
+    """Return a datacenter with the Consul version that ``meshkit upgrade`` installed or that the lab needs, if any."""
     if not like.consul_version:
         return dc
     theirs = images.get_user_image(dc.values)
@@ -102,7 +102,7 @@ def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datace
         if known.gitops:
             return replace(dc, consul_version="")
         raise UsageError(
-            f"values.global.image is {theirs}, but meshkit upgrade installed Consul {like.consul_version}",
+            f"values.global.image is {theirs}, but the federation uses Consul {like.consul_version}",
             hint="use that version in values.global.image, or install another version: "
             "meshkit upgrade --consul-version VERSION",
             scope=dc.name,

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from meshkit.backends import gossip
+from meshkit.consul import capabilities
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
@@ -63,7 +64,8 @@ def create_ca_prompt(context: Context, datacenter: Datacenter) -> Callable[[], N
         with suppress(MeshkitError):
             consul = context.consul(datacenter.name)
             consul.services(context.federation.primary.name)  # raises UnreachableError
-            if not consul.has_mesh_ca():
+            version = capabilities.find_oldest_version(consul.lan_members(), datacenter.name)
+            if not consul.has_mesh_ca() and not capabilities.LEADERSHIP_TRANSFER.is_missing_in(version):
                 consul.transfer_leadership()
             is_done = True
 

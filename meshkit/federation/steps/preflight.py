@@ -12,6 +12,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.changes import Change
+from meshkit.consul import failover, images
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
@@ -63,6 +64,7 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
         chart_changes.find_chart_changes(context.federation, identity.federation if identity else None, seen)
     )
     problems += upgrades
+    problems += _check_failover(context)
     stale = [] if has_consul else _find_stale_resources(context, seen)
     problems += (problem for found in stale for problem in stale_resources.find_problems(found))
     helm_problems = list(_check_helm(context))
@@ -109,6 +111,13 @@ def _observe(context: Context, datacenter: Datacenter, *, has_consul: bool) -> C
         others = (name for name in seen.foreign_consul if not name.startswith(f"{datacenter.namespace}/"))
         return replace(seen, foreign_consul=tuple(others))
     return seen
+
+
+def _check_failover(context: Context) -> Iterator[MeshkitError]:
+    """Yield an error if mesh.yaml configures failover, but names a Consul image that is too old for it."""
+    if context.federation.failover:
+        named = {dc.name: images.get_user_image(dc.values) for dc in context.federation.datacenters}
+        yield from failover.find_version_problems({name: images.get_version(image) for name, image in named.items()})
 
 
 def _check_helm(context: Context) -> Iterator[MeshkitError]:

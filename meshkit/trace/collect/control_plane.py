@@ -108,11 +108,17 @@ def _create_requests(
         DEFAULT_INTENTION: partial(consul.allowed, route.source.service, NO_SERVICE),
         OTHER_ENTRIES: partial(_read_other_entries, consul),
         FEDERATION_STATES: consul.gateways,
-        GATEWAYS: partial(consul.health, "mesh-gateway", dc.name),
+        GATEWAYS: partial(_read_gateways, consul, dc.name),
         WAN_MEMBERS: consul.wan_members,
         REPLICATION: consul.acl_replication,
         ROOTS: consul.ca_roots,
     }
+
+
+def _read_gateways(consul: Consul, datacenter: str) -> list[Any]:
+    """Return the mesh gateways in the catalog, without the light chart's spare entries."""
+    entries = consul.health("mesh-gateway", datacenter)
+    return [entry for entry in entries if entry["Service"].get("Kind") != "ingress-gateway"]
 
 
 def _read_other_entries(consul: Consul) -> dict[str, Any]:

@@ -1,0 +1,68 @@
+"""List what older versions of Consul lack, and what meshkit does without it.
+
+The charts' start scripts ask the program itself, because an image's name may contain no version.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from meshkit.backends.base import Member
+
+
+@dataclass(frozen=True)
+class Capability:
+    """A part of Consul that exists since the release series ``since``."""
+
+    name: str
+    since: str
+    without: str
+
+    def is_missing_in(self, version: str) -> bool:
+        """Return whether a version is too old. An unknown version counts as new."""
+        series = parse_series(version)
+        return bool(series) and series < parse_series(self.since)
+
+
+def parse_series(version: str) -> tuple[int, ...]:
+    """Return the first two numbers of a version, or nothing for a text such as ``latest``."""
+    found = re.match(r"(\d+)\.(\d+)", version)
+    return tuple(map(int, found.groups())) if found else ()
+
+
+def find_oldest_version(members: Iterable[Member], datacenter: str) -> str:
+    """Return the oldest version among a datacenter's living servers, or an empty string."""
+    versions = (each.version for each in members if each.datacenter == datacenter and each.status == "alive")
+    return min(versions, key=lambda version: [int(part) for part in re.findall(r"\d+", version)], default="")
+
+
+ENVOY_VERSION_CHECK = Capability(
+    "the flag `-ignore-envoy-compatibility`",
+    since="1.15",
+    without="The charts leave it out",
+)
+LEADERSHIP_TRANSFER = Capability(
+    "transfers of the leadership",
+    since="1.15",
+    without="If a new secondary reaches the primary late, `federate` waits up to 256 s longer for the mesh CA",
+)
+ENVOY_EXTENSIONS = Capability(
+    "the Envoy extension `property-override`",
+    since="1.16",
+    without="`meshkit failover` and the key `failover` are refused. Exposed Services still fail over",
+)
+DNS_TOKEN = Capability(
+    "a token for DNS",
+    since="1.17",
+    without="The light chart makes it the servers' default token. So requests to the HTTPS API without a token can "
+    "read nodes, services, their config entries and intentions, and prepared queries",
+)
+UNLIMITED_XDS_STREAMS = Capability(
+    "a setting that turns off the limit on xDS streams",
+    since="1.21",
+    without="The light chart raises the limit with catalog entries of the service `mesh-gateway` that get no traffic. "
+    "Their IDs start with `spare-`",
+)
+CAPABILITIES = (ENVOY_VERSION_CHECK, LEADERSHIP_TRANSFER, ENVOY_EXTENSIONS, DNS_TOKEN, UNLIMITED_XDS_STREAMS)
