@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import Lab
+from clusters import Lab, needs
 from federation.mesh import Mesh
+
+from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 
 pytestmark = pytest.mark.slow  # runs before the modules that share a federation, so it may destroy its own
 SCRIPTS = Path(__file__).parent.parent / "scripts"
@@ -36,15 +38,17 @@ def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
 
 @pytest.mark.lab
 @pytest.mark.breakages
-def test_bench_overload_measures_recovery(lab: Lab, tmp_path: Path) -> None:
+@pytest.mark.parametrize("routes", ["expose http tcp limited", pytest.param("failover", marks=needs(ENVOY_EXTENSIONS))])
+def test_bench_overload_measures_recovery(lab: Lab, tmp_path: Path, routes: str) -> None:
     Mesh(lab).federate()
-    figures = _run("bench-overload", tmp_path, "--federation", "mesh", environment=lab.environment)
-    assert figures.keys() == {"expose", "http", "failover", "tcp", "limited"}
+    figures = _run("bench-overload", tmp_path, *routes.split(), "--federation", "mesh", environment=lab.environment)
+    assert figures.keys() == set(routes.split())
     assert all(found["requests"] > found["failed"] for found in figures.values())
 
 
 @pytest.mark.lab
 @pytest.mark.breakages
+@needs(ENVOY_EXTENSIONS)
 def test_gateway_restart_fails_no_request_with_failover(lab: Lab, tmp_path: Path) -> None:
     failure = "own_gateway_restarted"
     figures = _run("bench-failover", tmp_path, failure, "--clusters", *lab.names, environment=lab.environment)
@@ -76,6 +80,7 @@ def test_bench_deploy_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> No
 
 
 @pytest.mark.lab
+@needs(ENVOY_EXTENSIONS)
 def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path) -> None:
     figures = _run("bench-failover", tmp_path, "--clusters", *lab.names, environment=lab.environment)
     for kind in ("meshkit", "defaults"):

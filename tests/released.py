@@ -9,7 +9,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-COMMITS = ("5451f624f575210002cf0d7b058e44c48b879c64", "c66bb24f879d23f9f7288277d2e0190d952672ef")
+COMMITS = (
+    "5451f624f575210002cf0d7b058e44c48b879c64",
+    "c66bb24f879d23f9f7288277d2e0190d952672ef",
+    "011abee6c2e4ee6c4aba8fd024934bbb9fb982a6",
+)
 """All released commits, oldest first. Add the commit of each new release."""
 
 REPOSITORY = Path(__file__).parents[1]

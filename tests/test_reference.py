@@ -22,6 +22,7 @@ from meshkit.checks.catalog import ALL_CHECKS
 from meshkit.cli.app import app
 from meshkit.config import duration
 from meshkit.config.schema_base import SchemaModel
+from meshkit.consul.capabilities import CAPABILITIES
 from meshkit.errors import PAGES as ERRORS
 from meshkit.federation.mesh_yaml import schema
 from meshkit.federation.mesh_yaml.template import template
@@ -99,6 +100,12 @@ def _render_checks(_: str) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _render_capabilities(_: str) -> str:
+    lines = ["| Before | Consul lacks | Effect |", "|---|---|---|"]
+    lines += [f"| {each.since} | {_capitalize(each.name)} | {each.without} |" for each in CAPABILITIES]
+    return "\n".join(lines) + "\n"
+
+
 def _render_errors(_: str) -> str:
     lines = ["| Code | Meaning | Fix |", "|---|---|---|"]
     lines += [f"| `{code}` | {_capitalize(meaning)} | {_render_fix(fix)} |" for code, (meaning, fix) in ERRORS.items()]
@@ -147,6 +154,7 @@ GENERATORS: Mapping[str, Callable[[str], str]] = {
     "checks": _render_checks,
     "causes": _render_causes,
     "errors": _render_errors,
+    "consul-versions": _render_capabilities,
     "mesh-yaml-example": lambda _: f"```yaml\n{template(['aks', 'eks'])}```\n",
     "mesh-yaml": lambda old: _render_keys(schema.FederationSchema, old),
     "mesh-yaml-datacenter": lambda old: _render_keys(

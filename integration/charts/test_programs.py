@@ -11,6 +11,7 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
+import local_envoy
 import pytest
 
 from charts.rendering import find, meshkit_values, render, with_value
@@ -81,20 +82,7 @@ def echo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     config = json.loads(
         find(render("mesh-probe", meshkit_values("mesh-probe")), "ConfigMap", "mesh-probe")["data"]["echo.json"]
     )
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port: int = free.getsockname()[1]
+    port = local_envoy.find_free_port()
     config["static_resources"]["listeners"][0]["address"]["socket_address"]["port_value"] = port
-    path = tmp_path_factory.mktemp("echo") / "echo.json"
-    path.write_text(json.dumps(config))
-    argv = [str(toolchain.envoy()), "--config-path", str(path), "--concurrency", "1", "--disable-hot-restart"]
-    with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr is not None
-        said = []
-        for line in process.stderr:
-            said.append(line)
-            if "starting main dispatch loop" in line:
-                break
-        else:
-            pytest.fail("".join(said))
+    with local_envoy.run(tmp_path_factory.mktemp("echo"), config):
         yield port
-        process.kill()

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from clusters import Lab
+from clusters import CONSUL_VERSION, Lab, needs
 from federation.mesh import NAME, Mesh
 
 from contracts.consul import ConsulContract
 from meshkit.backends.base import Consul
+from meshkit.consul.capabilities import LEADERSHIP_TRANSFER
 from meshkit.events import ignore
 from meshkit.federation import connections
 from meshkit.federation.state.state_directory import State
@@ -22,6 +23,8 @@ TIMEOUT_S = 120.0
 
 class TestConsulClient(ConsulContract):
     """Contract tests of the Consul client with the federated lab clusters."""
+
+    VERSION = CONSUL_VERSION
 
     @pytest.fixture
     def primary(self, lab: Lab) -> str:
@@ -36,3 +39,7 @@ class TestConsulClient(ConsulContract):
         federation = Federation(NAME, datacenters)
         with connections.connect(federation, State(NAME), ignore, TIMEOUT_S) as context:
             yield context.consul(primary)
+
+    @needs(LEADERSHIP_TRANSFER)
+    def test_only_server_keeps_leadership(self, consul: Consul) -> None:
+        super().test_only_server_keeps_leadership(consul)

@@ -7,7 +7,10 @@ from pathlib import Path
 
 import pytest
 import yaml
+from clusters import needs
 from federation.mesh import Mesh, wait_for
+
+from meshkit.consul.capabilities import LEADERSHIP_TRANSFER
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
 
@@ -16,6 +19,7 @@ FAILURES = 7
 """After this number of failures, the leader pauses for 64 s."""
 
 
+@needs(LEADERSHIP_TRANSFER)
 def test_new_leader_requests_ca_at_once(unfederated: Mesh, tmp_path: Path) -> None:
     mesh, (primary, secondary) = unfederated, unfederated.names
     datacenters = {primary: {"context": primary}, secondary: {"context": secondary, "servers": 3}}

@@ -19,7 +19,7 @@ from meshkit.federation.preflight.network_objects import LISTENER, WEBHOOK_KIND
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
-CHART = ("--chart", str(Path(__file__).parents[2] / "tests" / "standin" / "consul"))
+CHART = str(Path(__file__).parents[2] / "tests" / "standin" / "consul")
 
 
 @pytest.fixture(scope="module")
@@ -46,17 +46,24 @@ def write_file(mesh: Mesh, folder: Path, **settings: object) -> str:
     primary, secondary = mesh.names
     datacenters = {primary: {"context": primary}, secondary: {"context": secondary, **settings}}
     (folder / "mesh.yaml").write_text(
-        yaml.safe_dump({"primary": primary, "chart": CHART[1], "datacenters": datacenters})
+        yaml.safe_dump(
+            {
+                "primary": primary,
+                "chart": CHART,
+                "values": {"global": {"image": CONSUL_IMAGE}},
+                "datacenters": datacenters,
+            }
+        )
     )
     return str(folder / "mesh.yaml")
 
 
-def test_killed_test_blocks_nothing(mesh: Mesh) -> None:
+def test_killed_test_blocks_nothing(mesh: Mesh, tmp_path: Path) -> None:
     """The next test starts with the objects that this run leaves."""
-    assert mesh.meshkit("federate", *mesh.names, *CHART, "--dry-run").stdout.count("not tested yet") == 3
+    assert mesh.meshkit("federate", "-f", write_file(mesh, tmp_path), "--dry-run").stdout.count("not tested yet") == 3
     assert list_leftovers(mesh) == []
     secondary = mesh.names[1]
-    mesh.stop_at(f"{secondary}: .*{LISTENER}", signal.SIGKILL, "federate", *mesh.names, *CHART)
+    mesh.stop_at(f"{secondary}: .*{LISTENER}", signal.SIGKILL, "federate", "-f", write_file(mesh, tmp_path))
     assert any(each.startswith(WEBHOOK_KIND.lower()) for each in list_leftovers(mesh))
     mesh.lab.kubectl(secondary, "-n", NAMESPACE, "create", "configmap", "theirs", "--dry-run=server")
     mesh.lab.kubectl(secondary, "run", "theirs", "--image", CONSUL_IMAGE, "--dry-run=server")
@@ -64,7 +71,7 @@ def test_killed_test_blocks_nothing(mesh: Mesh) -> None:
 
 def test_blocked_connections_are_reported_and_hints_open_them(mesh: Mesh, tmp_path: Path) -> None:
     primary, secondary = mesh.names
-    done = mesh.meshkit("federate", *mesh.names, *CHART, check=False)
+    done = mesh.meshkit("federate", "-f", write_file(mesh, tmp_path), check=False)
     assert done.returncode == 1
     for name in mesh.names:
         assert f"{name}: the API server can't reach pods on TCP 8080" in done.stderr
@@ -86,6 +93,6 @@ def test_blocked_connections_are_reported_and_hints_open_them(mesh: Mesh, tmp_pa
     assert "the certificate of https://kubernetes.default.svc is not from the cluster's own CA" in said
     assert "could not verify" not in said
 
-    mesh.stop_at("could not verify|✔ trust", signal.SIGKILL, "federate", *mesh.names, *CHART)
+    mesh.stop_at("could not verify|✔ trust", signal.SIGKILL, "federate", "-f", write_file(mesh, tmp_path))
     mesh.lab.kubectl(secondary, "-n", NAMESPACE, "get", "configmap", FEDERATION_CONFIGMAP)
     wait_for(lambda: not list_leftovers(mesh), "the deletion of the test's objects")

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 import yaml
 from bystander import can_create, watch
-from clusters import Lab
+from clusters import CONSUL_IMAGE, Lab
 from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
 
@@ -33,7 +33,7 @@ KILLS = ("[✔=] trust", "[✔=] gateways", "installing Helm release consul")
 @pytest.fixture
 def federate(unfederated: Mesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[str, ...]]:
     """Return the arguments of a ``meshkit federate`` that can't pull the injector's image."""
-    values = {"global": {"imageK8S": "registry.invalid/missing:1"}}
+    values = {"global": {"image": CONSUL_IMAGE, "imageK8S": "registry.invalid/missing:1"}}
     datacenters = {name: {"context": name, "values": values} for name in unfederated.names}
     file = tmp_path / "mesh.yaml"
     file.write_text(yaml.safe_dump(CHART.chart_keys | {"datacenters": datacenters}))

@@ -10,10 +10,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import FIRST, SECOND
+from clusters import CONSUL_VERSION, FIRST, SECOND
 from federation.mesh import Mesh, wait_for, writes
 from probes.seen import Series, results, wait_for_probes
 
+from meshkit.consul import capabilities
 from meshkit.lab import toolchain
 from released import COMMITS, Release, extract
 
@@ -57,12 +58,28 @@ def earlier(
 ) -> Iterator[Earlier]:
     mesh = unfederated
     release = extract(request.param, tmp_path_factory.mktemp("release"))
+    adapt_charts(release)
     try:
         with mesh.lab.switched("--no-firewall"):  # released commits need the API server's pod proxy
             found = use_release(mesh, release, tmp_path_factory.mktemp("earlier"))
         yield found
     finally:
         mesh.destroy()
+
+
+def adapt_charts(release: Release) -> None:
+    """Make the copy of a release's charts start with the lab's Consul."""
+    edits = {"hashicorp/consul:1.22.7": f"hashicorp/consul:{CONSUL_VERSION}"}
+    if capabilities.DNS_TOKEN.is_missing_in(CONSUL_VERSION):
+        edits["replication agent dns"] = "replication agent"
+    if capabilities.ENVOY_VERSION_CHECK.is_missing_in(CONSUL_VERSION):
+        edits[" -ignore-envoy-compatibility"] = ""
+    files = [path for path in (release.folder / "charts").rglob("*") if path.suffix in (".sh", ".yaml")]
+    for old, new in edits.items():
+        found = [path for path in files if old in path.read_text()]
+        assert found, f"no chart contains {old}"
+        for path in found:
+            path.write_text(path.read_text().replace(old, new))
 
 
 def use_release(mesh: Mesh, release: Release, folder: Path) -> Earlier:

@@ -13,13 +13,17 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from clusters import CONSUL_VERSION
 from federation.mesh import NAMESPACE, Mesh
 
+from meshkit.consul.upgrades import get_series
 from meshkit.lab import images
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
-OLD, NEW, UNAVAILABLE = "1.22.7", "1.22.8", "1.22.9"
+OLD = CONSUL_VERSION
+NEW = f"{get_series(OLD)}.98"
+UNAVAILABLE = f"{get_series(OLD)}.99"
 
 
 @pytest.fixture(scope="module")

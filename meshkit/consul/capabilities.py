@@ -53,6 +53,11 @@ ENVOY_EXTENSIONS = Capability(
     since="1.16",
     without="`meshkit failover` and the key `failover` are refused. Exposed Services still fail over",
 )
+EVENTS_AFTER_COMMIT = Capability(
+    "the fix for [events that precede their data](https://github.com/hashicorp/consul/pull/16871)",
+    since="1.16",
+    without="Mesh gateways can miss a new service until its catalog entry changes. So `expose` writes the entry twice",
+)
 DNS_TOKEN = Capability(
     "a token for DNS",
     since="1.17",
@@ -65,4 +70,11 @@ UNLIMITED_XDS_STREAMS = Capability(
     without="The light chart raises the limit with catalog entries of the service `mesh-gateway` that get no traffic. "
     "Their IDs start with `spare-`",
 )
-CAPABILITIES = (ENVOY_VERSION_CHECK, LEADERSHIP_TRANSFER, ENVOY_EXTENSIONS, DNS_TOKEN, UNLIMITED_XDS_STREAMS)
+CAPABILITIES = (
+    ENVOY_VERSION_CHECK,
+    LEADERSHIP_TRANSFER,
+    ENVOY_EXTENSIONS,
+    EVENTS_AFTER_COMMIT,
+    DNS_TOKEN,
+    UNLIMITED_XDS_STREAMS,
+)

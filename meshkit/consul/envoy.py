@@ -135,7 +135,7 @@ def parse_proxy(pod: str, data: AdminData, before: Mapping[str, int], after: Map
         warming=tuple(_find_warming(listeners, clusters)),
         leaf=parse_leaf(data.certs),
         trusted=frozenset(_get_trusted_roots(data.certs)),
-        clusters=_parse_clusters(data.clusters, clusters),
+        clusters=parse_clusters(data.clusters, clusters),
         listeners={entry["name"]: address for entry in listeners if (address := _get_address(entry))},
         http=any("http_connection_manager" in json.dumps(entry) for entry in public),
         counters=get_increases(before, after),
@@ -188,7 +188,8 @@ def _get_trusted_roots(certs: Document) -> Iterator[str]:
                 yield str(root["serial_number"]).lower().lstrip("0")
 
 
-def _parse_clusters(statuses: Document, configured: Document) -> dict[str, EnvoyCluster]:
+def parse_clusters(statuses: Document, configured: Document) -> dict[str, EnvoyCluster]:
+    """Return the clusters of the page CLUSTERS by name, with their settings from a dump of the configuration."""
     settings = {
         entry["cluster"]["name"]: entry["cluster"]
         for kind in ("static_clusters", "dynamic_active_clusters")

@@ -15,12 +15,16 @@ from meshkit.backends.base import Kube, Manifest, Ref
 from meshkit.changes import Change
 from meshkit.deploy import routed_services
 from meshkit.errors import UsageError
-from meshkit.expose import credentials, documents, proxy_config, proxy_objects, proxy_status, traffic_rules
-from meshkit.expose.pod.names import (
-    MESH_PORT,
-    PROXY,
-    RULES,
+from meshkit.expose import (
+    credentials,
+    documents,
+    proxy_config,
+    proxy_objects,
+    proxy_status,
+    registration,
+    traffic_rules,
 )
+from meshkit.expose.pod.names import PROXY, RULES
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.expose.proxy_objects import OWN_KINDS, SELECTOR
 from meshkit.exposure import Place
@@ -134,13 +138,8 @@ def _install(context: Context, place: Place) -> None:
             kube.delete(ref)
         else:
             kube.apply(manifest)
-    # Mesh gateways forward to the Service, so the entry stays valid while pods come and go.
-    address, identity = (
-        get_value(kube.get(Ref("Service", PROXY, place.namespace)), "spec.clusterIP"),
-        get_identity(place),
-    )
-    service = {"ID": identity, "Service": identity, "Address": address, "Port": MESH_PORT, "Connect": {"Native": True}}
-    context.consul(dc.name).register({"Node": identity, "Address": address, "Service": service})
+    address = get_value(kube.get(Ref("Service", PROXY, place.namespace)), "spec.clusterIP")
+    registration.register(context.consul(dc.name), place, address)
 
 
 def _wait(context: Context, dc: Datacenter, place: Place) -> None:

@@ -11,45 +11,68 @@ from pathlib import Path
 import pytest
 
 from charts.rendering import CHARTS
+from charts.start_scripts import CLUSTER, GATEWAY, OLD_CLUSTER, SERVER, SIDECAR, run
 
 XDS = {"performance": {"enable_xds_load_balancing": False}}
 SYNC = {"federation_state_anti_entropy_sync_interval": "2s"}
-FAKE_CONSUL = """#!/bin/sh
-[ "$1" != validate ] || { ! grep -q "$UNKNOWN_KEY" "$4"; exit; }
-printf '%s\\n' "$@" > "$ARGUMENTS"
-env >> "$ARGUMENTS"
-"""
+SECRETS = "consul/secret-config/secrets.json"
+OPTIONAL = "consul/secret-config/optional.json"
 
 
 def test_server_reads_secrets_from_private_file(tmp_path: Path) -> None:
     """The script writes all mounted secrets to one JSON file. It omits tokens that are not mounted."""
-    secrets = {"gossip": "a2V5", "agent": "agent-token", "initial_management": "management-token"}
+    done = run(tmp_path, SERVER)
 
-    written, arguments = _start_server(tmp_path, secrets)
-
-    assert json.loads(written.read_text()) == {
-        "encrypt": "a2V5",
-        "acl": {"tokens": {"initial_management": "management-token", "agent": "agent-token"}},
-    }
-    assert stat.S_IMODE(written.stat().st_mode) == 0o600
-    assert f"-config-file={written}" in arguments
+    tokens = {"initial_management": "initial_management-token", "agent": "agent-token", "dns": "dns-token"}
+    assert done.parse(SECRETS) == {"encrypt": "a2V5", "acl": {"tokens": tokens}}
+    assert stat.S_IMODE((tmp_path / SECRETS).stat().st_mode) == 0o600
+    assert f"-config-file={SECRETS}" in done.read("calls")
 
 
 def test_server_has_no_secrets_in_arguments_and_environment(tmp_path: Path) -> None:
     # Other processes on the node can read the server's command line.
-    _, arguments = _start_server(tmp_path, {"gossip": "a2V5", "agent": "agent-token", "dns": "dns-token"})
+    done = run(tmp_path, SERVER)
 
-    assert "-node=consul-server-0" in arguments
-    assert [secret for secret in ("a2V5", "agent-token", "dns-token") if secret in arguments] == []
+    visible = done.read("calls") + done.read("environment")
+    assert "-node=consul-server-0" in visible
+    assert [secret for secret in ("a2V5", "agent-token", "dns-token") if secret in visible] == []
 
 
-@pytest.mark.parametrize(("unknown_key", "expected"), [("none", XDS | SYNC), (*SYNC, XDS), ("enable_xds", {})])
-def test_server_gets_only_settings_that_its_version_has(tmp_path: Path, unknown_key: str, expected: object) -> None:
-    secrets, arguments = _start_server(tmp_path, {"gossip": "a2V5"}, unknown_key=unknown_key)
+@pytest.mark.parametrize(
+    ("unknown", "settings", "dns_key"),
+    [("nothing", XDS | SYNC, "dns"), (*SYNC, XDS, "dns"), ("enable_xds", {}, "dns"), ("enable_xds|dns", {}, "default")],
+)
+def test_server_gets_only_settings_that_its_version_has(tmp_path, unknown, settings, dns_key):
+    done = run(tmp_path, SERVER, unknown=unknown)
 
-    written = secrets.with_name("optional.json")
-    assert f"-config-file={written}" in arguments
-    assert json.loads(written.read_text()) == expected
+    assert f"-config-file={OPTIONAL}" in done.read("calls")
+    assert done.parse(OPTIONAL) == settings
+    assert [key for key, token in done.parse(SECRETS)["acl"]["tokens"].items() if token == "dns-token"] == [dns_key]
+
+
+def test_gateway_registers_spare_entries_if_streams_are_limited(tmp_path):
+    bodies = run(tmp_path, GATEWAY, unknown="enable_xds").read("bodies").splitlines()
+    assert [json.loads(body)["ID"] for body in bodies] == ["registration", "spare-1", "spare-2", "spare-3"]
+
+
+@pytest.mark.parametrize("script", [GATEWAY, SIDECAR])
+def test_bootstrap_of_old_consul_gets_all_edits(tmp_path, script):
+    done = run(tmp_path, script, unknown="ignore-envoy", cluster=OLD_CLUSTER)
+
+    cluster = done.parse("envoy/bootstrap.json")
+    assert "-ignore-envoy-compatibility" not in done.read("calls")
+    assert cluster["common_http_protocol_options"] == {"max_requests_per_connection": 1}
+    assert "connection_keepalive" in cluster["http2_protocol_options"]
+    assert "envoy/ca.json" in str(cluster["transport_socket"])
+
+
+@pytest.mark.parametrize("script", [GATEWAY, SIDECAR])
+@pytest.mark.parametrize("key", ["http2_protocol_options", "validation_context", "trusted_ca", "inline_string"])
+def test_edit_that_does_not_apply_stops_pod(tmp_path, script, key):
+    done = run(tmp_path, script, cluster=json.loads(json.dumps(CLUSTER).replace(key, "other")))
+
+    assert done.code == 1
+    assert f'no line matches "{key}"' in done.output
 
 
 def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
@@ -68,29 +91,3 @@ def test_gateway_without_service_stops_with_message(tmp_path: Path) -> None:
 
     assert done.returncode == 1
     assert "the mesh gateway's Service did not exist when this pod started" in done.stdout
-
-
-def _start_server(folder: Path, secrets: dict[str, str], unknown_key: str = "none") -> tuple[Path, str]:
-    """Run the start script with a fake consul. Return the path of the file with secrets, and consul's arguments."""
-    for name, value in secrets.items():
-        mounted = folder / "secrets" / name
-        mounted.mkdir(parents=True)
-        (mounted / "value").write_text(f"{value}\n")
-    (folder / "config").mkdir()
-    consul = folder / "bin" / "consul"
-    consul.parent.mkdir()
-    consul.write_text(FAKE_CONSUL)
-    consul.chmod(0o755)
-    text = (CHARTS / "consul" / "files" / "server.sh").read_text()
-    script = folder / "server.sh"
-    # Replace the longer path first, because it contains the shorter one.
-    script.write_text(
-        text.replace("/consul/secret-config", str(folder / "config"))
-        .replace('"/secrets/', f'"{folder}/secrets/')
-        .replace("cat /secrets/", f"cat {folder}/secrets/")
-    )
-    arguments = folder / "arguments"
-    environment = {"PATH": f"{consul.parent}:{os.environ['PATH']}", "ARGUMENTS": str(arguments)}
-    environment["UNKNOWN_KEY"] = unknown_key
-    subprocess.run(["sh", str(script), "-node=consul-server-0"], env=environment, check=True)
-    return folder / "config" / "secrets.json", arguments.read_text()

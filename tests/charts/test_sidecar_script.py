@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import ssl
 import subprocess
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from charts.rendering import CHARTS
+from charts.start_scripts import CLUSTER
 from probes.authority import Authority
 
 HANDSHAKE_S = 0.6
@@ -52,7 +54,7 @@ def test_sidecar_registers_despite_slow_handshakes(tmp_path: Path, slow_port: in
     for name in ("token", "service.json", "sidecar.json"):
         (tmp_path / name).write_text("{}")
     (tmp_path / "work").mkdir()
-    (tmp_path / "consul").write_text("#!/bin/sh\n")
+    (tmp_path / "consul").write_text(f"#!/bin/sh\necho '{json.dumps(CLUSTER, indent=2)}'")
     (tmp_path / "consul").chmod(0o755)
     script = (CHARTS / "mesh-probe" / "files" / "sidecar.sh").read_text().replace("8501", str(slow_port))
     script = script.replace("work=/envoy", "work=work").replace("/config/", "")

@@ -218,6 +218,24 @@ def test_mesh_probes_explain_unreachable_proxies(shop):
     assert (shop.trace(code=1), shop.others) == (("broken", "gateway_down"), [])
 
 
+@pytest.mark.parametrize("address", [None, "192.0.2.1", "registered"])
+def test_gateway_without_route_is_named(shop, address):
+    shop.answer("source failed")
+    shop.states["eks"] = UNREACHABLE
+    entry = shop.catalog[SERVER, False][0]["Service"]
+    entry["Address"] = "registered"
+    shop.eks.patch(Ref("Service", PROXY, "shop"), {"spec": {"clusterIP": "registered"}})
+    hosts = [{"address": {"socket_address": {"address": address, "port_value": entry["Port"]}}}]
+    clusters = [{"name": f"{SERVER}.default.eks.internal.a.consul", "host_statuses": hosts}] if address else []
+    (pod,) = (each["metadata"]["name"] for each in shop.eks.list("Pod", "consul", selector="component=mesh-gateway"))
+    shop.eks.loopback.admin[pod] = {"/clusters?format=json": json.dumps({"cluster_statuses": clusters})}
+    if address == "registered":
+        assert shop.trace(code=1) == ("broken", "proxies_no_response")
+    else:
+        assert (shop.trace(code=1), shop.others) == (("broken", "gateway_lacks_route"), [])
+        assert pod in shop.run("check", 1).out
+
+
 def test_unreachable_cluster_has_exit_code_3(shop):
     shop.answer("source failed")
     shop.eks.faults.unreachable = True

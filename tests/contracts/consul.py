@@ -26,6 +26,8 @@ class ConsulContract:
     Subclasses provide the fixtures ``consul``, a client of the primary, and ``primary``, the primary's name.
     """
 
+    VERSION = "1.22.7"
+
     def test_leader_has_address(self, consul: Consul) -> None:
         assert ":" in consul.leader()
 
@@ -176,10 +178,15 @@ class ConsulContract:
         assert consul.allowed("somebody", name) is True
         consul.delete_config_entry("service-intentions", name)
 
-    def test_only_server_keeps_leadership_and_mesh_ca(self, consul: Consul) -> None:
+    def test_servers_report_their_version(self, consul: Consul) -> None:
+        assert {member.version for member in (*consul.lan_members(), *consul.wan_members())} == {self.VERSION}
+
+    def test_primary_has_mesh_ca(self, consul: Consul) -> None:
+        assert consul.has_mesh_ca()
+
+    def test_only_server_keeps_leadership(self, consul: Consul) -> None:
         with pytest.raises(MeshkitError, match="cannot find peer"):
             consul.transfer_leadership()
-        assert consul.has_mesh_ca()
 
     def test_other_key_length_creates_another_mesh_ca(self, consul: Consul) -> None:
         def read_roots() -> dict[str, bool]:

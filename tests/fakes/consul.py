@@ -38,14 +38,22 @@ class FakeConsul:
     def wan_members(self) -> Sequence[Member]:
         store = self._get_authorized_store()
         return [
-            Member(f"{pod}.{other}", other, "alive" if self._two_way(other) else "failed", SERVER_ADDRESS)
+            Member(
+                f"{pod}.{other}",
+                other,
+                "alive" if self._two_way(other) else "failed",
+                SERVER_ADDRESS,
+                self._wan.version(other),
+            )
             for other in sorted(store.met | {self._datacenter})
             for pod in self._wan.servers(other)
         ]
 
     def lan_members(self) -> Sequence[Member]:
         self._get_authorized_store()
-        return [Member("consul-server-0", self._datacenter, "alive", SERVER_ADDRESS)]
+        return [
+            Member("consul-server-0", self._datacenter, "alive", SERVER_ADDRESS, self._wan.version(self._datacenter))
+        ]
 
     def keyrings(self) -> Sequence[Keyring]:
         rings = {name: self._wan.gossip_keys(name) for name in self._list_reachable()}

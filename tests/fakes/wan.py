@@ -23,6 +23,7 @@ from fakes.kube import FakeCluster
 from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
 from meshkit.backends.base import Manifest, Ref
+from meshkit.consul import images
 from meshkit.consul.config_entries import find_matching_intention, intentions
 from meshkit.pki import inspect
 from meshkit.probes.control.agent_names import AGENT_PORT
@@ -68,6 +69,7 @@ class FakeWan:
     def __init__(self, namespace: str = "consul") -> None:
         self.namespace = namespace
         self.clusters: dict[str, FakeCluster] = {}
+        self.versions: dict[str, str] = {}
         self.helms: dict[str, FakeHelm] = {}
         self._cuts: set[frozenset[str]] = set()
         self._stores: dict[str, Store] = {}
@@ -118,6 +120,11 @@ class FakeWan:
         return [
             f"consul-server-{place}" for place in range(self.values(datacenter).get("server", {}).get("replicas", 1))
         ]
+
+    def version(self, datacenter: str) -> str:
+        """Return the version that the servers report: the one in ``versions``, or else their image's tag."""
+        image = images.get_user_image(self.values(datacenter)) or images.CONSUL
+        return self.versions.get(datacenter) or images.get_version(image)
 
     def certificate(self, datacenter: str, pod: str) -> str:
         """Return the certificate that a server read when it started, or when it was reloaded."""

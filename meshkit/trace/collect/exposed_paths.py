@@ -10,9 +10,12 @@ from typing import Any
 from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.expose import proxy_status
+from meshkit.expose.pod.names import UNREACHABLE
+from meshkit.expose.proxy_config import get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.trace.collect import namespaces
+from meshkit.trace.collect.gateway_routes import read_routes
 from meshkit.trace.collect.gather import Trace
 from meshkit.trace.diagnosis import diagnose
 from meshkit.trace.evidence import DataSource
@@ -23,6 +26,7 @@ from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.result import Diagnosis
 
 STEP_S, CONCURRENT_CALLS = 40.0, 8
+NEED_MESH_TRACE = frozenset({proxy_causes.NO_RESPONSE.code, "gateway_lacks_route"})
 Paths = Sequence[ExposedEvidence]
 
 
@@ -35,6 +39,7 @@ def trace(context: Context, paths: Sequence[ExposedPath], url_path: str) -> Path
         again = zip(found, _read(context, paths), strict=True)
         found = [replace(old, source=new.source, destination=new.destination) for old, new in again]
     found = _connect_to_imports(context, found)
+    found = _read_gateways(context, found)
     return _trace_mesh(context, _connect_to_applications(context, found))
 
 
@@ -47,7 +52,7 @@ def examine(context: Context, *, deep: bool) -> health.ExposureHealth:
         for caller in each.callers
         for server in each.servers
     ]
-    found = _read(context, paths)
+    found = _read_gateways(context, _read(context, paths))
     return health.summarize(_connect_to_applications(context, found) if deep else found)
 
 
@@ -116,6 +121,20 @@ def _connect_to_applications(context: Context, found: Paths) -> Paths:
     )
 
 
+def _read_gateways(context: Context, found: Paths) -> Paths:
+    """Read the routes of the destination's gateways if a calling proxy got no response."""
+    servers = {
+        each.path.server
+        for each in found
+        if each.path.crosses
+        and not each.destination.error
+        and (UNREACHABLE in each.states or each.error.startswith("source"))
+    }
+    calls = {each: partial(read_routes, context, each.datacenter, get_identity(each)) for each in servers}
+    name = "routes of the mesh gateways"
+    return _add(found, name, calls, lambda path: path.server, lambda each, routes: replace(each, gateways=routes))
+
+
 def _trace_mesh(context: Context, found: Paths) -> Paths:
     """Trace between the mesh probes, which use the same gateways and network, if proxies fail for no known reason."""
 
@@ -126,7 +145,7 @@ def _trace_mesh(context: Context, found: Paths) -> Paths:
     calls = {
         each.path.server: partial(run, each.path)
         for each in found
-        if each.path.crosses and any(cause.code == proxy_causes.NO_RESPONSE.code for cause in find_causes(each))
+        if each.path.crosses and any(cause.code in NEED_MESH_TRACE for cause in find_causes(each))
     }
     name = "gateways and network"
     return _add(found, name, calls, lambda path: path.server, lambda each, mesh: replace(each, mesh=mesh))

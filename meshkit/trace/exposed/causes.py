@@ -23,7 +23,13 @@ WHOLE_MESH = frozenset({"root_expired", "trust_domain_differs"})
 """Causes at the mesh probes' sidecars that affect all proxies."""
 
 EXPLAIN_SILENCE = frozenset(
-    {"proxies_missing", "proxies_not_ready", "proxies_not_registered", "proxies_certificate_expired"}
+    {
+        "proxies_missing",
+        "proxies_not_ready",
+        "proxies_not_registered",
+        "proxies_certificate_expired",
+        "gateway_lacks_route",
+    }
 )
 
 

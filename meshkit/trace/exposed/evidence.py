@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 
@@ -93,6 +93,7 @@ class ExposedEvidence:
     ``connections`` has the result of a connection from the destination's proxy to each address of the application, and
     ``entrance`` that from the caller's proxy to the imported Service. ``mesh`` is the trace between the mesh probes.
     ``blocking`` are the NetworkPolicies that keep the source's workload from reaching the proxies.
+    ``gateways`` has the addresses to which each gateway pod of the destination sends connections for the proxies.
     """
 
     path: ExposedPath
@@ -102,6 +103,7 @@ class ExposedEvidence:
     connections: Mapping[str, str] = field(default_factory=dict)
     entrance: str = ""
     mesh: Diagnosis | None = None
+    gateways: Mapping[str, Collection[tuple[str, int]]] = field(default_factory=dict)
     blocking: Sequence[str] = ()
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
 

@@ -68,6 +68,18 @@ def _detect_unregistered(evidence: ExposedEvidence) -> Iterator[Detection]:
         yield Detection(f"{name} is registered at {old}, but Service {PROXY} has {address}:{MESH_PORT}")
 
 
+def _detect_missing_route(evidence: ExposedEvidence) -> Iterator[Detection]:
+    side = evidence.destination
+    if not evidence.path.crosses or not side.instances:
+        return
+    registered = {(each.address, each.port) for each in side.instances}
+    pods = sorted(pod for pod, endpoints in evidence.gateways.items() if registered.isdisjoint(endpoints))
+    if pods:
+        yield Detection(
+            f"the Consul catalog has the proxies of {side.place}, but gateway pod {', '.join(pods)} has no route there"
+        )
+
+
 def _detect_denied(evidence: ExposedEvidence) -> Iterator[Detection]:
     path, entries = evidence.path, evidence.destination.intentions
     if entries is None or not path.is_exposed:
@@ -169,6 +181,15 @@ CAUSES: tuple[BaseCause[ExposedEvidence], ...] = (
         "the catalog entry is missing, or its address is not that of the Service meshkit-proxy",
         "register the proxies again: {expose}",
         _detect_unregistered,
+    ),
+    BaseCause(
+        "gateway_lacks_route",
+        "destination gateway",
+        "a mesh gateway has no route to an exposure's proxies",
+        "the gateway closes connections from other datacenters, while older routes keep working",
+        "the gateway's Envoy has no endpoint with the address that the catalog has for the proxies",
+        "register the proxies again, and restart the gateway's pods only if the route is still missing: {expose}",
+        _detect_missing_route,
     ),
     BaseCause(
         "exposure_denied",

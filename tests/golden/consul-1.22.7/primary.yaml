@@ -185,6 +185,8 @@ data:
         }
       }
     }
+  spare.json: '{"Address":"@LAN_ADDRESS@","Node":"consul-mesh-gateway","Service":{"ID":"spare-@NUMBER@","Kind":"ingress-gateway","Port":443,"Service":"mesh-gateway"}}'
+  spare-entries: "6"
   gateway.sh: SCRIPT
   drain.sh: SCRIPT
 ---

@@ -228,6 +228,8 @@ data:
         }
       }
     }
+  spare.json: '{"Address":"@LAN_ADDRESS@","Node":"consul-mesh-gateway","Service":{"ID":"spare-@NUMBER@","Kind":"ingress-gateway","Port":443,"Service":"mesh-gateway"}}'
+  spare-entries: "24"
   gateway.sh: SCRIPT
   drain.sh: SCRIPT
 ---

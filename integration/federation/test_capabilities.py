@@ -1,0 +1,79 @@
+"""Compare the table of differences between Consul's versions with the lab's Consul."""
+
+import json
+
+import pytest
+from clusters import CONSUL_VERSION
+from federation.mesh import NAME, SERVER, SETTLED_S, wait_for
+
+from meshkit.consul import capabilities
+from meshkit.events import ignore
+from meshkit.expose import registration
+from meshkit.expose.proxy_config import get_identity
+from meshkit.exposure import Place
+from meshkit.federation import connections
+from meshkit.federation.state.state_directory import State
+from meshkit.trace.collect.gateway_routes import read_routes
+
+pytestmark = pytest.mark.lab
+
+
+def test_status_shows_version_of_program(federated):
+    for dc in federated.status()["datacenters"]:
+        program = json.loads(federated.execute(dc["context"], SERVER, "consul", "version", "-format=json"))
+        assert dc["consul"] == program["Version"] == CONSUL_VERSION
+
+
+def test_only_old_servers_show_catalog_without_token(federated):
+    def request(path, *options):
+        return federated.execute(federated.names[1], SERVER, "curl", "-sk", f"https://127.0.0.1:8501{path}", *options)
+
+    assert bool(json.loads(request("/v1/catalog/services"))) == capabilities.DNS_TOKEN.is_missing_in(CONSUL_VERSION)
+    assert "Permission denied" in request("/v1/acl/tokens")
+    assert "Permission denied" in request("/v1/agent/connect/ca/leaf/web")
+    assert "Permission denied" in request("/v1/catalog/register", "-XPUT", "-d", '{"Node": "a", "Address": "a"}')
+
+
+def test_only_old_servers_get_spare_entries(federated):
+    found = federated.meshkit("consul", "--", "watch", "-type=service", "-service=mesh-gateway").stdout
+    assert ("spare-1" in found) == capabilities.UNLIMITED_XDS_STREAMS.is_missing_in(CONSUL_VERSION)
+
+
+def test_only_old_servers_refuse_failover(federated):
+    done = federated.meshkit("failover", "web", "--to", federated.names[0], "--dry-run", check=False)
+    is_old = capabilities.ENVOY_EXTENSIONS.is_missing_in(CONSUL_VERSION)
+    assert (done.returncode, "needs Consul 1.16 or later" in done.stderr) == (int(is_old), is_old)
+
+
+@pytest.mark.parametrize(
+    ("capability", "command", "word"),
+    [
+        (capabilities.ENVOY_VERSION_CHECK, "connect envoy", "-ignore-envoy-compatibility"),
+        (capabilities.LEADERSHIP_TRANSFER, "operator raft", "transfer-leader"),
+    ],
+)
+def test_help_of_program_agrees_with_table(federated, capability, command, word):
+    text = federated.execute(federated.names[0], SERVER, "sh", "-c", f"consul {command} -help 2>&1; true")
+    assert "Usage" in text
+    assert (word not in text) == capability.is_missing_in(CONSUL_VERSION)
+
+
+def test_gateway_gets_route_to_each_new_namespace(federated, monkeypatch):
+    """With one write for each entry, the gateways of Consul 1.14 miss up to half of them."""
+    monkeypatch.setenv("KUBECONFIG", str(federated.lab.kubeconfig))
+    monkeypatch.setenv("MESHKIT_STATE_DIR", str(federated.lab.state))
+    datacenter = federated.names[1]
+    places = [Place(datacenter, f"new-{number}") for number in range(30)]
+    with connections.connect(State(NAME).identity().federation, State(NAME), ignore, SETTLED_S) as context:
+
+        def has_route(place):
+            return list(read_routes(context, datacenter, get_identity(place)).values()) == [{("127.0.0.1", 20000)}]
+
+        assert not has_route(places[0])
+        try:
+            for place in places:
+                registration.register(context.consul(datacenter), place, "127.0.0.1")
+            wait_for(lambda: all(map(has_route, places)), "all routes")
+        finally:
+            for place in places:
+                context.consul(datacenter).deregister_node(get_identity(place))

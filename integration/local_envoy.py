@@ -1,0 +1,39 @@
+"""Run Envoy on loopback."""
+
+from __future__ import annotations
+
+import json
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from meshkit.lab import toolchain
+from meshkit.lab.waiting import wait_until
+
+
+def find_free_port() -> int:
+    """Return a TCP port of loopback that is unused now."""
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return free.getsockname()[1]
+
+
+@contextmanager
+def run(folder: Path, bootstrap: object, *options: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run Envoy in a folder, where it writes envoy.log. Wait until it has loaded its configuration."""
+    (folder / "bootstrap.json").write_text(json.dumps(bootstrap))
+    log = folder / "envoy.log"
+    command = ["setpriv", "--pdeathsig=KILL", str(toolchain.envoy()), "--config-path", "bootstrap.json"]
+    command += ["--concurrency", "1", "--disable-hot-restart", *options]
+    with log.open("w") as file, subprocess.Popen(command, cwd=folder, stdout=file, stderr=file) as process:
+
+        def has_started() -> bool:
+            assert process.poll() is None, log.read_text()[-3000:]
+            return "starting workers" in log.read_text()
+
+        try:
+            wait_until(has_started, 120, "the start of Envoy")
+            yield process
+        finally:
+            process.kill()
