@@ -293,6 +293,9 @@ def tools(
     must have each file at the host and path of its official URL, for example
     https://mirror.example.com/tools/dl.k8s.io/release/...
 
+    The download of Consul has version 1.22.7. A build has version 1.14.11, because later series need modules that
+    aren't open source.
+
     \b
     Examples:
       meshkit lab tools
