@@ -18,7 +18,7 @@ from typing import Annotated, Any
 import typer
 
 import meshkit
-from meshkit import invocation
+from meshkit import invocation, operating_system
 from meshkit.cli import console
 from meshkit.cli.command import Group
 from meshkit.errors import MeshkitError
@@ -194,12 +194,11 @@ def main() -> None:
     """Run the command line and exit with the command's exit code. Print an error as one line with a hint."""
     gc.set_threshold(YOUNG_OBJECTS)
     atexit.register(gc.freeze)  # otherwise, Python spends 0.1 s on freeing all modules
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
-            signal.signal(number, _interrupt)
     console.settings.reset()
     invocation.get().reset()
     try:
+        operating_system.refuse_windows()
+        _prepare_process()
         code = app(standalone_mode=False)
     except typer.TyperException as error:
         console.print_usage_error(error)
@@ -222,6 +221,17 @@ def main() -> None:
     if code == INTERRUPTED:
         console.print_error(MeshkitError("interrupted", hint="run the command again to continue"))
     sys.exit(code or 0)
+
+
+def _prepare_process() -> None:
+    """Handle signals, and allow enough open files for the connections to many clusters."""
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
+            signal.signal(number, _interrupt)
+    if sys.platform != "linux":
+        from meshkit import file_limit  # Windows can't import this module
+
+        file_limit.raise_limit()
 
 
 def _interrupt(number: int, frame: object) -> None:

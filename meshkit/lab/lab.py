@@ -74,6 +74,7 @@ def up(
         )
     for name in names:
         check_name(name)
+    preflight.require_linux()
     if not _all_run(names):
         preflight.check(needs_tools=bool(toolchain.missing()))
     for name in names:

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from meshkit import operating_system
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.lab import packages, program, toolchain
 from meshkit.lab.topology import cache_folder, lab_folder
@@ -34,10 +35,15 @@ def check(*, needs_tools: bool, needs_packages: bool = True) -> None:
         raise CombinedError("the lab can't run on this machine", problems, hint=HINT)
 
 
+def require_linux() -> None:
+    """Raise MeshkitError unless this machine runs Linux."""
+    if sys.platform != "linux":
+        raise MeshkitError(f"the lab needs Linux, but this machine runs {operating_system.get_name()}", hint=HINT)
+
+
 def require_root() -> None:
     """Raise MeshkitError unless this machine runs Linux and the user is root."""
-    if sys.platform != "linux":
-        raise MeshkitError(f"the lab needs Linux, but this machine runs {sys.platform}", hint=HINT)
+    require_linux()
     if os.geteuid() != 0:
         # sudo resets PATH, so the hint contains the full path of meshkit.
         command = shlex.join((str(Path(sys.argv[0]).absolute()), *sys.argv[1:]))
