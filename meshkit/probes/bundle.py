@@ -28,6 +28,7 @@ PACKAGES = {
         "__init__.py",
         "errors.py",
         "compatibility/*.py",
+        "file_limit.py",
         "formats.py",
         "redaction/*.py",
         "probes/*.py",

@@ -1,11 +1,13 @@
 """Send one UDP request and receive its answer, with kernel timestamps and ICMP errors.
 
-The socket is not connected, so that it also receives answers from other addresses.
+On Linux, the socket is not connected, so that it also receives answers from other addresses. Other systems report ICMP
+errors only to connected sockets.
 """
 
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import Generator
 from typing import Any
 
@@ -14,6 +16,7 @@ from meshkit.probes.loop import READ, Wait
 from meshkit.probes.names import Address
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
+from meshkit.probes.sockets import create_socket
 
 MAX_SIZE = 65535
 
@@ -23,12 +26,17 @@ class Datagram:
 
     def __init__(self, address: Address) -> None:
         family, self._target = address
-        self._socket = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        self._socket = create_socket(family, socket.SOCK_DGRAM)
         self._sent_stamp = self._stamp = 0
         self._sent = self._received = packet_timestamps.read_clocks()
         try:
-            packet_timestamps.enable(self._socket)
-            packet_timestamps.enable_error_queue(self._socket)
+            if sys.platform == "linux":
+                packet_timestamps.enable(self._socket)
+                packet_timestamps.enable_error_queue(self._socket)
+            else:
+                # By default, macOS sends at most 9,216 bytes (net.inet.udp.maxdgram).
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MAX_SIZE)
+                self._socket.connect(self._target)
         except OSError:
             self._socket.close()
             raise
@@ -41,7 +49,10 @@ class Datagram:
         """Send the request. Raise OSError if the kernel rejects it."""
         self._sent = packet_timestamps.read_clocks()
         try:
-            self._socket.sendto(data, self._target)
+            if sys.platform == "linux":
+                self._socket.sendto(data, self._target)
+            else:
+                self._socket.send(data)
         except BlockingIOError as error:
             raise ProbeFailed("internal", "the send buffer is full") from error
         self._read_reports()
@@ -63,7 +74,7 @@ class Datagram:
         packet_timestamps.record_round_trip(record, self._sent, self._sent_stamp, self._received, self._stamp)
 
     def _read_reports(self) -> None:
-        while (message := packet_timestamps.receive(self._socket, 0, socket.MSG_ERRQUEUE)) is not None:
+        while (message := packet_timestamps.receive_report(self._socket, 0)) is not None:
             report = message.report
             if report is not None and report.reason:
                 raise ProbeFailed(report.reason, f"ICMP error from {report.reporter}" if report.reporter else "")

@@ -3,6 +3,7 @@
 Use a raw socket if the process has NET_RAW, or else a ping socket (net.ipv4.ping_group_range). Raw sockets receive ICMP
 errors as packets, and ping sockets receive them in the error queue. The first payload bytes keep the checksum constant.
 Otherwise, routers that choose a path by the checksum would send the packets of a trace along different paths.
+On macOS, every user can open a ping socket, which receives the same packets as a raw socket (icmp(4)).
 """
 
 from __future__ import annotations
@@ -12,12 +13,15 @@ import os
 import secrets
 import socket
 import struct
+import sys
+from contextlib import suppress
 from typing import Any
 
 from meshkit.probes import packet_timestamps, packets
 from meshkit.probes.loop import Loop
 from meshkit.probes.names import Address
 from meshkit.probes.reasons import OK, ProbeFailed
+from meshkit.probes.sockets import create_socket
 
 NONCE_LENGTH = 16
 MIN_SIZE = 2 + NONCE_LENGTH
@@ -66,6 +70,7 @@ class PingSocket:
         self._numbers: dict[int, Ping] = {}
         self._number = 0
         self.kind, self._socket = _open(family)
+        self._has_ip_header = self._version == packets.V4 and (self.kind == "raw" or sys.platform != "linux")
         try:
             self._ident = self._set_up()
             if dont_fragment:
@@ -76,6 +81,11 @@ class PingSocket:
             raise
 
     def _set_up(self) -> int:
+        if sys.platform != "linux":
+            for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
+                with suppress(OSError):  # macOS can refuse sizes near kern.ipc.maxsockbuf
+                    self._socket.setsockopt(socket.SOL_SOCKET, option, BUFFER)
+            return secrets.randbelow(1 << 16)
         for force, plain in ((SO_RCVBUFFORCE, socket.SO_RCVBUF), (SO_SNDBUFFORCE, socket.SO_SNDBUF)):
             try:
                 self._socket.setsockopt(socket.SOL_SOCKET, force, BUFFER)
@@ -148,7 +158,7 @@ class PingSocket:
             if message is None:
                 return
             data = message.data
-            if self.kind == "raw" and self._version == packets.V4:
+            if self._has_ip_header:
                 data = packets.remove_ipv4_header(data)
             self._handle_message(data, message)
 
@@ -175,7 +185,7 @@ class PingSocket:
 
     def _read_reports(self) -> None:
         for _ in range(PER_TURN):
-            message = packet_timestamps.receive(self._socket, MAX_PACKET_SIZE, socket.MSG_ERRQUEUE)
+            message = packet_timestamps.receive_report(self._socket, MAX_PACKET_SIZE)
             if message is None or message.report is None:
                 return
             report = message.report
@@ -195,7 +205,7 @@ def _open(family: socket.AddressFamily) -> tuple[str, socket.socket]:
     protocol = packets.ICMP if family == socket.AF_INET else packets.ICMPV6
     for kind, style in (("raw", socket.SOCK_RAW), ("ping", socket.SOCK_DGRAM)):
         try:
-            return kind, socket.socket(family, style | socket.SOCK_NONBLOCK, protocol)
+            return kind, create_socket(family, style, protocol)
         except PermissionError:
             continue
     raise ProbeFailed("not_permitted", "ICMP needs the capability NET_RAW or a group in net.ipv4.ping_group_range")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -115,6 +116,8 @@ def _load_roots(context: ssl.SSLContext, verify: str, roots: str) -> None:
 
 
 def _load_identity(context: ssl.SSLContext, identity: MeshCertificate) -> None:
+    if sys.platform != "linux":  # only agents in clusters get mesh certificates
+        raise ProbeFailed("no_identity", "mesh certificates need Linux, which can load a key without a file on disk")
     descriptor = os.memfd_create("identity", os.MFD_CLOEXEC)
     try:
         os.write(descriptor, f"{identity.certificate}\n{identity.key}".encode())

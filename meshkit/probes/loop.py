@@ -1,4 +1,4 @@
-"""Run probes as generators on one epoll instance.
+"""Run probes as generators on one poller, which is epoll on Linux.
 
 A mechanism yields what it waits for and continues with the result. This loop makes over 14,000 connections a second,
 and asyncio makes only 2,800 and delays measurements. The loop handles ready descriptors before deadlines, so that a
@@ -9,16 +9,16 @@ from __future__ import annotations
 
 import contextlib
 import heapq
-import select
 from collections.abc import Callable, Generator
 from time import monotonic
 from typing import Any
 
+from meshkit.probes import poller
 from meshkit.probes.reasons import ProbeFailed, format_one_line, get_errno_reason
 from meshkit.probes.sample import Sample
 
-READ = select.EPOLLIN | select.EPOLLONESHOT
-WRITE = select.EPOLLOUT | select.EPOLLONESHOT
+READ = poller.READ_ONCE
+WRITE = poller.WRITE_ONCE
 BATCH = 256
 """Maximum number of descriptors to handle per turn. With more descriptors, deadlines and starts would be late."""
 
@@ -37,7 +37,7 @@ ENDED_DEADLINES_LIMIT = 1024
 Wait = tuple[int, Any, float]
 """What a mechanism waits for: (descriptor, READ or WRITE, until) or (WAIT_FOR_KEY, key, until).
 
-``until`` is monotonic time, or 0.0 for the probe's deadline. The yield returns epoll's events or the value passed to
+``until`` is monotonic time, or 0.0 for the probe's deadline. The yield returns the events or the value passed to
 ``Loop.notify``, and None if ``until`` came first.
 """
 Steps = Generator[Wait, Any, None]
@@ -71,10 +71,10 @@ class Task:
 
 
 class Loop:
-    """An epoll instance with its tasks and their deadlines. Not thread-safe."""
+    """A poller with its tasks and their deadlines. Not thread-safe."""
 
     def __init__(self) -> None:
-        self._epoll = select.epoll()
+        self._poller = poller.Poller()
         self._waiting: dict[int, Task] = {}
         self._by_key: dict[Any, Task] = {}
         self._handlers: dict[int, Callable[[], None]] = {}
@@ -85,12 +85,12 @@ class Loop:
         self.in_flight = 0
 
     def close(self) -> None:
-        """End all tasks, and close the epoll descriptor."""
+        """End all tasks, and close the poller."""
         for _, _, _, task in self._timers:
             if task.steps is not None:
                 _close(task.steps)
                 task.steps = None
-        self._epoll.close()
+        self._poller.close()
 
     def get_event_age_s(self) -> float:
         """Return the maximum number of seconds since the current event arrived."""
@@ -104,12 +104,12 @@ class Loop:
     def listen(self, descriptor: int, handler: Callable[[], None]) -> None:
         """Call ``handler`` whenever a shared descriptor is readable. The handler must read all data."""
         self._handlers[descriptor] = handler
-        self._epoll.register(descriptor, select.EPOLLIN | select.EPOLLERR)
+        self._poller.register(descriptor, poller.READ_ALWAYS)
 
     def stop_listening(self, descriptor: int) -> None:
         """Stop calling the descriptor's handler. Call this method before you close the descriptor."""
         del self._handlers[descriptor]
-        self._epoll.unregister(descriptor)
+        self._poller.unregister(descriptor)
 
     def notify(self, key: Any, value: Any) -> bool:
         """Resume the task that waits for ``key``. Return False if no task waits."""
@@ -126,7 +126,7 @@ class Loop:
         if timers and timers[0][0] < until:
             until = timers[0][0]
         before = monotonic()
-        ready = self._epoll.poll(max(0.0, until - before), BATCH)
+        ready = self._poller.poll(max(0.0, until - before), BATCH)
         now = monotonic()
         # Without a wait, events arrived after the previous poll. After a wait, they arrived just now.
         self._events_after, self._last_poll = (now if now - before > SLEPT_S else self._last_poll), now
@@ -201,13 +201,13 @@ class Loop:
         self._waiting[where] = task
         try:
             if known:
-                self._epoll.modify(where, what)
+                self._poller.modify(where, what)
             else:
-                self._epoll.register(where, what)
+                self._poller.register(where, what)
         except FileNotFoundError:
-            self._epoll.register(where, what)
+            self._poller.register(where, what)
         except FileExistsError:
-            self._epoll.modify(where, what)
+            self._poller.modify(where, what)
 
     def _stop_waiting(self, task: Task) -> None:
         """Remove a task's waits, but not the waits of another task that already uses the same descriptor number."""

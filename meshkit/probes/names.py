@@ -12,6 +12,7 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Generator
+from contextlib import suppress
 from functools import lru_cache
 from ipaddress import ip_address
 from typing import Any
@@ -52,22 +53,25 @@ class NameResolver:
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop
-        self._event = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._wakeups, self._waker = os.pipe()
+        os.set_blocking(self._wakeups, False)
+        os.set_blocking(self._waker, False)
         self._wanted: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._waiting: dict[str, list[object]] = {}
         self._finished: deque[tuple[str, Any]] = deque()
         self._threads = 0
         self._closed = threading.Lock()
-        loop.listen(self._event, self._notify_probes)
+        loop.listen(self._wakeups, self._notify_probes)
 
     def close(self) -> None:
         """Stop the threads. Blocked threads end with the process."""
-        self._loop.stop_listening(self._event)
+        self._loop.stop_listening(self._wakeups)
         for _ in range(self._threads):
             self._wanted.put(None)
         with self._closed:
-            os.close(self._event)
-            self._event = -1
+            os.close(self._waker)
+            os.close(self._wakeups)
+            self._waker = -1
 
     def resolve(self, record: Sample, host: str, port: int) -> Generator[Wait, Any, Address]:
         """Return the address that getaddrinfo prefers (RFC 6724). Record the duration as phase ``resolve``."""
@@ -112,12 +116,13 @@ class NameResolver:
     def _finish(self, host: str, found: Any) -> None:
         """Store the result of a lookup. Resolver threads call this method."""
         self._finished.append((host, found))
-        with self._closed:
-            if self._event >= 0:
-                os.eventfd_write(self._event, 1)
+        with self._closed, suppress(BlockingIOError):  # a full pipe also wakes the loop
+            if self._waker >= 0:
+                os.write(self._waker, b"\0")
 
     def _notify_probes(self) -> None:
-        os.eventfd_read(self._event)
+        with suppress(BlockingIOError):
+            os.read(self._wakeups, 4096)
         while self._finished:
             host, found = self._finished.popleft()
             for key in self._waiting.pop(host, []):

@@ -3,6 +3,7 @@
 The timestamps come from CLOCK_REALTIME, which can jump. So this clock and the monotonic clock are read before sending
 and after receiving. If the timestamps are outside these readings or the clocks disagree, the user-space time is used
 instead. SO_TIMESTAMPNS is not used, because the kernel fills in the current time for packets without a timestamp.
+The option numbers and structures are those of Linux. Other systems always use the user-space time.
 """
 
 from __future__ import annotations
@@ -11,12 +12,14 @@ import errno
 import select
 import socket
 import struct
+import sys
 from contextlib import suppress
 from time import monotonic_ns, time_ns
 from typing import Any, NamedTuple
 
 from meshkit.probes.packets import get_reason
 from meshkit.probes.sample import Sample
+from meshkit.probes.sockets import create_socket
 
 SO_TIMESTAMPING = 37
 SENT, RECEIVED, REPORT_SOFTWARE, NUMBERED, WITHOUT_DATA = 1 << 1, 1 << 3, 1 << 4, 1 << 7, 1 << 11
@@ -71,6 +74,8 @@ class Message(NamedTuple):
 
 def enable(endpoint: socket.socket, *, numbered: bool = False) -> None:
     """Enable timestamps in both directions, and optionally number sent packets from 0."""
+    if sys.platform != "linux":
+        return
     flags = SENT | RECEIVED | REPORT_SOFTWARE | WITHOUT_DATA | (NUMBERED if numbered else 0)
     endpoint.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPING, flags)
 
@@ -81,7 +86,9 @@ def enable_globally() -> socket.socket:
     The kernel enables timestamps with a delay after a socket requests them (net_enable_timestamp in net/core/dev.c). So
     this function sends packets to its own socket until a packet has a timestamp. This usually takes microseconds.
     """
-    own = socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+    own = create_socket(socket.AF_INET, socket.SOCK_DGRAM)
+    if sys.platform != "linux":
+        return own
     with suppress(OSError):
         enable(own)
         own.bind(("127.0.0.1", 0))
@@ -97,7 +104,8 @@ def enable_globally() -> socket.socket:
 
 def enable_error_queue(endpoint: socket.socket) -> None:
     """Make the kernel add ICMP errors to the socket's error queue."""
-    endpoint.setsockopt(*RECVERR[socket.AddressFamily(endpoint.family)], 1)
+    if sys.platform == "linux":
+        endpoint.setsockopt(*RECVERR[socket.AddressFamily(endpoint.family)], 1)
 
 
 def read_clocks() -> ClockReading:
@@ -120,6 +128,13 @@ def receive(endpoint: socket.socket, size: int, flags: int = 0) -> Message | Non
         elif (level, kind) in REPORTS:
             report = _report(value)
     return Message(data, address, stamp, report)
+
+
+def receive_report(endpoint: socket.socket, size: int) -> Message | None:
+    """Return the next message of the error queue, or None. Only Linux has this queue."""
+    if sys.platform != "linux":
+        return None
+    return receive(endpoint, size, socket.MSG_ERRQUEUE)
 
 
 def _report(value: bytes) -> QueuedError:

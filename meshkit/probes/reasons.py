@@ -6,6 +6,7 @@ Reasons are metric labels, so the set is fixed and contains no addresses or text
 from __future__ import annotations
 
 import errno
+import sys
 
 OK = "ok"
 
@@ -93,7 +94,6 @@ _ERRNO = {
     errno.ENETDOWN: "no_route",
     errno.EAFNOSUPPORT: "no_route",  # a kernel without IPv6
     errno.EPROTO: "unreachable",  # ICMP's parameter problem
-    errno.ENONET: "unreachable",
     errno.EHOSTDOWN: "unreachable",
     errno.EMSGSIZE: "too_big",
     errno.EACCES: "prohibited",
@@ -105,6 +105,8 @@ _ERRNO = {
     errno.ENOBUFS: "no_memory",
     errno.ENOMEM: "no_memory",
 }
+if sys.platform == "linux":
+    _ERRNO[errno.ENONET] = "unreachable"
 
 
 class ProbeFailed(Exception):  # noqa: N818, a probe that fails is an observation, not an error

@@ -33,6 +33,8 @@ def open_view(report: ProbeReport) -> Iterator[Show]:
     """Yield a thread-safe function that adds time windows to a report and shows the result."""
     lock = threading.Lock()
     if not sys.stdout.isatty():
+        for note in report.notes:
+            typer.echo(note, err=True)
 
         def lines(windows: Sequence[Summary]) -> None:
             with lock:

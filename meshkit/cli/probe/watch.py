@@ -40,6 +40,7 @@ def watch(
     """
     from meshkit.api import plain_probes, probe_runs
     from meshkit.cli.probe import output, screen
+    from meshkit.probes.control import local_limits
     from meshkit.probes.control.runs import RunLength
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.probes.specs.request import ProbeRequest, parse_pace
@@ -47,11 +48,12 @@ def watch(
     interval = interval or ("1s" if rate is None else "")
     timing = parse_pace(selection.mechanism, interval=interval, rate=rate, timeout=timeout)
     wanted, now = ProbeRequest(*selection.ends, **selection.settings), time.time()
+    notes = local_limits.describe_accuracy(wanted.sources)
     if plain := agents.find_run(clusters, wanted, timing):
         with suppress(KeyboardInterrupt), agents.attend() as caller, plain_probes.prepare(caller, plain) as prepared:
             for line in (*prepared.plan.notes, *(f"{name}: skipped: {why}" for name, why in prepared.missing.items())):
                 caller.say(line)
-            with screen.open_view(ProbeReport("", now, now, (), missing=prepared.missing)) as show:
+            with screen.open_view(ProbeReport("", now, now, (), missing=prepared.missing, notes=notes)) as show:
                 outcome = prepared.run(RunLength(), on_windows=show)
             output.show(outcome, "table", None)  # only if all agents have ended
         return
@@ -59,6 +61,6 @@ def watch(
         suppress(KeyboardInterrupt),
         terminal.attend() as caller,
         probe_runs.prepare(caller, clusters.choice, wanted, timing) as (context, spec),
-        screen.open_view(ProbeReport(context.federation.name, now, now, ())) as show,
+        screen.open_view(ProbeReport(context.federation.name, now, now, (), notes=notes)) as show,
     ):
         probe_runs.watch(context, spec, show)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import argparse
-import resource
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from meshkit import file_limit
 from meshkit.errors import MeshkitError
 from meshkit.probes.agent.log import log_event
 
@@ -15,7 +15,7 @@ from meshkit.probes.agent.log import log_event
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command, and return its exit code."""
     arguments = _parser().parse_args(argv)
-    _open_files()
+    file_limit.raise_limit()  # most running probes need a file descriptor
     try:
         return _run(arguments)
     except MeshkitError as error:
@@ -23,15 +23,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         return error.exit_code
     except KeyboardInterrupt:
         return 130
-
-
-def _open_files() -> None:
-    """Raise the limit for open files to the maximum.
-
-    The default is often 1,024, and most running probes need a file descriptor.
-    """
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
 
 
 def _parser() -> argparse.ArgumentParser:

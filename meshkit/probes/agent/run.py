@@ -11,9 +11,9 @@ import gc
 import json
 import os
 import queue
+import stat
 import threading
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from time import monotonic, time
@@ -180,7 +180,7 @@ def _run_probes(request: AgentRequest, resources: ProbeResources, answers: Outpu
         return cancelled.is_set() or answers.gone
 
     os.set_blocking(stdin, False)
-    with suppress(PermissionError):  # epoll doesn't support files
+    if not stat.S_ISREG(os.fstat(stdin).st_mode):  # the end of a file doesn't cancel the run
         resources.loop.listen(stdin, check_input)
     gc.freeze()  # the probes live long, so garbage collection can skip them
     engine = Engine(resources, collector.add, collector.skip)

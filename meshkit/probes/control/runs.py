@@ -19,7 +19,7 @@ from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.session import AnySession
 from meshkit.probes import expect, target_status
-from meshkit.probes.control import sources
+from meshkit.probes.control import local_limits, sources
 from meshkit.probes.probe import Probe, Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
@@ -160,6 +160,7 @@ def collect_windows(
     get_identity: GetIdentity = lambda *_: {},
 ) -> tuple[Sequence[Summary], Mapping[str, str]]:
     """Run probes. Return the results, and why sources are missing."""
+    local_limits.check_mechanisms(plan.probes.get(LOCAL, ()))
     run = _Run(session, plan, length, on_windows, get_identity)
     # All sources must measure at the same time, and a run can be endless.
     calls = {source: partial(run.run_source, source) for source in plan.probes}
@@ -192,6 +193,7 @@ def create_report(  # noqa: PLR0913 - the parts of a report
         for verdict in expect.evaluate(summaries.get(series, Summary(series, began, 0.0)), expect.parse(text))
     ]
     unhealthy = target_status.find_unhealthy_agents(summaries.values())
+    accuracy = local_limits.describe_accuracy({series.source for series in summaries})
     return ProbeReport(
         federation,
         began,
@@ -202,7 +204,7 @@ def create_report(  # noqa: PLR0913 - the parts of a report
         unhealthy,
         dict(missing),
         dict(floors),
-        (*notes, *_explain_permissions(summaries.values(), federation)),
+        (*notes, *accuracy, *_explain_permissions(summaries.values(), federation)),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import socket
+import sys
 from collections.abc import Generator
 from time import monotonic
 from typing import Any
@@ -17,7 +18,8 @@ from meshkit.probes.icmp_sockets import DONT_FRAGMENT, MAX_SIZE, PROBE, Ping, Pi
 from meshkit.probes.loop import WAIT_FOR_KEY, Wait
 from meshkit.probes.names import Address
 from meshkit.probes.probe_resources import ProbeResources
-from meshkit.probes.reasons import MTU_BLACK_HOLE, OK
+from meshkit.probes.reasons import MTU_BLACK_HOLE, OK, ProbeFailed
+from meshkit.probes.sockets import create_socket
 
 MIN_SIZE = {socket.AF_INET: 576, socket.AF_INET6: 1280}
 HEADERS = {socket.AF_INET: 28, socket.AF_INET6: 48}
@@ -83,8 +85,10 @@ def get_link_mtu(address: Address) -> int:
 
     The kernel reports the MTU when a datagram that is too large is queued but not sent (MSG_MORE).
     """
+    if sys.platform != "linux":
+        raise ProbeFailed("not_permitted", "the search for the path MTU needs Linux")
     family, target = address
-    with socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as endpoint:
+    with create_socket(family, socket.SOCK_DGRAM) as endpoint:
         endpoint.setsockopt(*DONT_FRAGMENT[family], PROBE)
         packet_timestamps.enable_error_queue(endpoint)
         endpoint.connect((target[0], 9, *target[2:]))
@@ -93,7 +97,7 @@ def get_link_mtu(address: Address) -> int:
         except OSError as error:
             if error.errno != errno.EMSGSIZE:
                 raise
-            message = packet_timestamps.receive(endpoint, 0, socket.MSG_ERRQUEUE)
+            message = packet_timestamps.receive_report(endpoint, 0)
             if message is not None and message.report is not None:
                 return message.report.info
     return MAX_SIZE + HEADERS[socket.AF_INET]

@@ -7,6 +7,7 @@ that a trace that times out still shows the routers that answered.
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from time import monotonic
@@ -50,6 +51,8 @@ class PathTarget:
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Trace the path, then find the MTU."""
+        if sys.platform != "linux":
+            raise ProbeFailed("not_permitted", "path probes need the raw sockets of Linux")
         address = yield from resources.resolve(record, self.host, self.port)
         record.enter("trace")
         yield from self._trace(resources, record, address)

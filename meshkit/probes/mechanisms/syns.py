@@ -17,6 +17,7 @@ from meshkit.probes.icmp_sockets import HOP_LIMIT, MAX_PACKET_SIZE, PER_TURN, Pi
 from meshkit.probes.loop import Loop
 from meshkit.probes.names import Address
 from meshkit.probes.reasons import OK, ProbeFailed
+from meshkit.probes.sockets import create_socket
 
 RESET, SYN, ACK = 4, 2, 16
 HEADER = 20
@@ -47,9 +48,8 @@ class SynSender:
         self._port = reserved.getsockname()[1]
         icmp = packets.ICMP if self._version == packets.V4 else packets.ICMPV6
         try:
-            raw = socket.SOCK_RAW | socket.SOCK_NONBLOCK
-            segments = self._keep(socket.socket(self._family, raw, socket.IPPROTO_TCP))
-            errors = self._keep(socket.socket(self._family, raw, icmp))
+            segments = self._keep(create_socket(self._family, socket.SOCK_RAW, socket.IPPROTO_TCP))
+            errors = self._keep(create_socket(self._family, socket.SOCK_RAW, icmp))
         except PermissionError as error:
             raise ProbeFailed("not_permitted", "a TCP trace needs the capability NET_RAW for raw sockets") from error
         segments.connect((self._target[0], 0, *self._target[2:]))
@@ -85,7 +85,7 @@ class SynSender:
         return ping
 
     def _read_stamps(self) -> None:
-        while (message := packet_timestamps.receive(self._segments, 0, socket.MSG_ERRQUEUE)) is not None:
+        while (message := packet_timestamps.receive_report(self._segments, 0)) is not None:
             if message.report is not None and message.report.number in self._numbers:
                 self._numbers[message.report.number].stamps[0] = message.stamp
 

@@ -25,7 +25,7 @@ def live(report: ProbeReport) -> LiveView:
     return LiveView(
         f"{format_one_line(report.title)}  {format_time(report.ended)}  {sent:,} sent, {failed:,} failed",
         (_matrix(report), (columns, [_row(summary, report) for summary in report.summaries.values()])),
-        tuple(_failures(report)),
+        (*_failures(report), *map(format_one_line, report.notes)),
     )
 
 
