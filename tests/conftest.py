@@ -13,7 +13,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from fakes.federation import FakeFederation, officially
-from meshkit import invocation
+from meshkit import file_limit, invocation
 from meshkit.federation import runner
 from meshkit.federation.backup import archive
 from meshkit.redaction import messages
@@ -29,6 +29,9 @@ settings.load_profile("meshkit")
 
 # Background processes ignore SIGINT, so tests of Ctrl-C would never end.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+
+if sys.platform != "linux":
+    file_limit.raise_limit()  # some tests open more than the 256 files that macOS allows by default
 
 
 def pytest_collection_finish() -> None:
@@ -110,3 +113,15 @@ def official() -> FakeFederation:
     runner.run(made.context())
     made.events.clear()
     return made
+
+
+@pytest.fixture
+def zombie_groups(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make each signal to a process group report EPERM, as macOS does if the group has only zombies."""
+    send_signal = os.killpg
+
+    def send_and_fail(group: int, number: int) -> None:
+        send_signal(group, number)
+        raise PermissionError
+
+    monkeypatch.setattr(os, "killpg", send_and_fail)

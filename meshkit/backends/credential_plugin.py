@@ -154,7 +154,7 @@ def _run(
 def _end(process: subprocess.Popen[bytes], *, group: bool) -> None:
     """Kill a plugin unless it has ended, and close its pipes."""
     if process.returncode is None:
-        with suppress(ProcessLookupError):
+        with suppress(ProcessLookupError, PermissionError):  # macOS reports EPERM for zombies
             (os.killpg if group else os.kill)(process.pid, signal.SIGKILL)
     for stream in (process.stdout, process.stderr):
         if stream:

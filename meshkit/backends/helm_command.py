@@ -95,7 +95,7 @@ class HelmCommand(Command):  # type: ignore[misc]  # the library has no types
             with _stop_with_meshkit(process.pid) if stop else contextlib.nullcontext():
                 stdout, stderr = await _communicate(process, deadline_s, stop)
         except BaseException:
-            with contextlib.suppress(ProcessLookupError):
+            with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS reports EPERM for zombies
                 os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
             raise
@@ -146,7 +146,7 @@ async def _communicate(
     end = asyncio.get_running_loop().time() + deadline_s
     while not output.done() and (left := end - asyncio.get_running_loop().time()) > 0:
         if stop is not None and stop.is_set():
-            with contextlib.suppress(ProcessLookupError):
+            with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS reports EPERM for zombies
                 os.killpg(process.pid, signal.SIGTERM)
             await asyncio.wait({output}, timeout=GRACE_S)
             raise StoppedError

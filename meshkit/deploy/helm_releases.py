@@ -98,7 +98,7 @@ def compute_digest(chart: Path) -> bytes:
     if chart.is_file():
         return _hash_file(chart)
     digest = hashlib.sha256()
-    for path in sorted(p for p in chart.rglob("*") if p.is_file()):
+    for path in sorted(p for p in chart.rglob("*") if p.is_file() and p.name != ".DS_Store"):  # written by macOS
         digest.update(f"{path.relative_to(chart)}\0".encode())
         digest.update(_hash_file(path))
     return digest.digest()

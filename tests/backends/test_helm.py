@@ -132,6 +132,14 @@ def test_failure_is_converted(tmp_path: Path, body: str, kind: type[MeshkitError
     assert caught.value.message.startswith("aks: ")
 
 
+@pytest.mark.usefixtures("zombie_groups")
+def test_timeout_is_reported_if_helm_has_just_ended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = helm(tmp_path, "sleep 600")
+    monkeypatch.setattr(helm_command, "DEADLINE_S", 0.05)
+    with pytest.raises(UnreachableError, match="did not finish"):
+        client.release("consul", "consul")
+
+
 def test_timeout_ends_helm_and_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     client = helm(tmp_path, "sleep 600 & wait")
     monkeypatch.setattr(helm_command, "DEADLINE_S", 0.05)

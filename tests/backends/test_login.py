@@ -260,6 +260,15 @@ def test_invalid_credential_is_reported(
     assert says in failure(tmp_path, authority, program.user()).message
 
 
+@pytest.mark.usefixtures("zombie_groups")
+def test_timeout_is_reported_if_plugin_has_just_ended(
+    tmp_path: Path, authority: CertificateFiles, program: Program, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(credential_plugin, "DEADLINE_S", 0.3)
+    program.runs("sleep 600")
+    assert "did not finish" in failure(tmp_path, authority, program.user()).message
+
+
 def test_timeout_ends_plugin_and_its_children(
     tmp_path: Path, authority: CertificateFiles, program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
