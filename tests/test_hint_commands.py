@@ -17,9 +17,9 @@ import typer
 import yaml
 
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
+from linux_only import find_lab_tool
 from meshkit import hints, invocation
 from meshkit.errors import UsageError
-from meshkit.lab import toolchain
 from meshkit.trace.cause import PAGE_NAMES
 from test_docs import PAGES, SEPARATORS, parse
 
@@ -85,7 +85,7 @@ def _find_client_problem(command: str) -> str:
     if re.search(r" exec .*-- consul | top |can-i \S+ \w+/", command):
         return "use meshkit consul instead of exec, describe instead of top, and can-i with --subresource"
     known = re.sub(rf"(?<={QUOTED}) {VALUE}.*", "", command)
-    words = [toolchain.tool(command.partition(" ")[0]), *itertools.takewhile("--".__ne__, _split(known)), "--help"]
+    words = [find_lab_tool(command.partition(" ")[0]), *itertools.takewhile("--".__ne__, _split(known)), "--help"]
     done = subprocess.run(words, capture_output=True, text=True, check=False)
     if done.returncode:
         return done.stderr

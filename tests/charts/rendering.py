@@ -10,9 +10,9 @@ from typing import Any
 
 import yaml
 
+from linux_only import find_lab_tool
 from meshkit.config.helm_values import merge
 from meshkit.consul.values import consul_values, probe_values
-from meshkit.lab import toolchain
 from meshkit.model import Datacenter, Federation
 
 CHARTS = Path(__file__).parents[2] / "charts"
@@ -68,7 +68,7 @@ def helm(command: str, chart: str, values: Values | None, *options: str) -> subp
     """Run ``helm template`` or ``lint`` with values on stdin."""
     release = [chart] if command == "template" else []
     given = ["-f", "-"] if values is not None else []
-    argv = [str(toolchain.tool("helm")), command, *release, str(CHARTS / chart), "--namespace", NAMESPACE]
+    argv = [str(find_lab_tool("helm")), command, *release, str(CHARTS / chart), "--namespace", NAMESPACE]
     text = yaml.safe_dump(values) if values is not None else ""
     return subprocess.run([*argv, *given, *options], input=text, capture_output=True, text=True, check=False)
 

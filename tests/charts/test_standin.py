@@ -15,6 +15,7 @@ import yaml
 
 from charts.rendering import ADDRESSES
 from fakes.federation import OFFICIAL, described, officially
+from linux_only import find_lab_tool
 from meshkit.backends.helm import HelmClient
 from meshkit.config.helm_values import merge
 from meshkit.consul import keys
@@ -22,7 +23,6 @@ from meshkit.consul.values import consul_values
 from meshkit.deploy import helm_releases
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation.preflight import chart_values
-from meshkit.lab import toolchain
 
 FEDERATION = officially(described())
 EKS = FEDERATION.secondaries[0]
@@ -31,7 +31,7 @@ EKS = FEDERATION.secondaries[0]
 @pytest.fixture(scope="module")
 def helm() -> HelmClient:
     """Return the real Helm. These tests contact no cluster."""
-    return HelmClient("eks", executable=str(toolchain.tool("helm")))
+    return HelmClient("eks", executable=str(find_lab_tool("helm")))
 
 
 def values(**theirs: Any) -> dict[str, Any]:

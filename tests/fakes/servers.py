@@ -23,6 +23,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from websocket import ABNF
 
+from fakes.listeners import stop_listening
+
 FRAME_BYTES = 32 * 1024
 REDIRECTS = range(300, 400)
 DAY = dt.timedelta(days=1)
@@ -264,7 +266,7 @@ def raw_server(greeting: bytes, taken: list[socket.socket] | None = None) -> Ite
         thread = threading.Thread(target=serve, daemon=True)
         thread.start()
         yield f"https://127.0.0.1:{listener.getsockname()[1]}"
-        listener.shutdown(socket.SHUT_RDWR)
+        stop_listening(listener)
         thread.join()
         for connection in held:
             connection.close()

@@ -9,6 +9,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
+from fakes.listeners import stop_listening
+
 
 @contextmanager
 def tcp(serve: Callable[[socket.socket], None]) -> Iterator[int]:
@@ -19,7 +21,7 @@ def tcp(serve: Callable[[socket.socket], None]) -> Iterator[int]:
         try:
             yield server.getsockname()[1]
         finally:
-            server.shutdown(socket.SHUT_RDWR)
+            stop_listening(server)
             accepting.join(timeout=5)
 
 

@@ -29,7 +29,7 @@ Python has no constant for this option.
 
 
 def descriptors() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def test_missing_descriptors_are_no_files() -> None:

@@ -44,7 +44,7 @@ def pair() -> Iterator[tuple[socket.socket, socket.socket]]:
 
 
 def descriptors() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def start(loop: Loop, steps: Callable[[Sample], Steps], *, timeout_s: float = LONG_S) -> list[Sample]:

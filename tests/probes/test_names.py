@@ -97,10 +97,10 @@ def test_parse_address_uses_kernel_notation(host: str, address: str | None) -> N
 
 
 def test_close_closes_descriptors(hanging: list[str]) -> None:
-    before = len(list(Path("/proc/self/fd").iterdir()))
+    before = len(list(Path("/dev/fd").iterdir()))
     for _ in range(20):
         observe(TcpTarget("name.hangs", 80), timeout_s=0.01)
-    assert len(list(Path("/proc/self/fd").iterdir())) == before
+    assert len(list(Path("/dev/fd").iterdir())) == before
     wait_until(lambda: len(hanging) >= 20, 60, "all lookups")  # a thread can start its lookup after the probe's timeout
     assert len(hanging) == 20
 

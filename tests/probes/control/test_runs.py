@@ -110,7 +110,7 @@ def test_forbidden_exec_is_reported(mesh: FakeFederation) -> None:
 
 
 def test_local_program_error_is_reported(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sys, "executable", "/bin/false")
+    monkeypatch.setattr(sys, "executable", "/usr/bin/false")
     outcome = mesh_runs.run_probes(mesh.context(), plan(1, LOCAL), RunLength(count=1))
     assert outcome.missing == {LOCAL: "the probe agent ended before the run was complete"}
 

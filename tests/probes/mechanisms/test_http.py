@@ -172,4 +172,4 @@ def test_http_probes_close_descriptors(faulty: list[HttpTarget]) -> None:
 
 
 def _descriptors() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))

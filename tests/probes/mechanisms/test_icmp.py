@@ -44,10 +44,10 @@ def test_concurrent_probes_share_socket() -> None:
     samples: list[Sample] = []
     resources = ProbeResources()
     try:
-        before = len(list(Path("/proc/self/fd").iterdir()))
+        before = len(list(Path("/dev/fd").iterdir()))
         probes = [Probe(f"p{n}", SERIES, IcmpTarget(f"127.0.{n // 200}.{n % 200 + 1}"), 0.5) for n in range(1000)]
         Engine(resources, lambda _, sample: samples.append(sample)).run(probes, count=3)
-        assert len(list(Path("/proc/self/fd").iterdir())) == before + 1
+        assert len(list(Path("/dev/fd").iterdir())) == before + 1
     finally:
         resources.close()
     assert len(samples) == 3000

@@ -33,10 +33,10 @@ def test_traces_close_descriptors() -> None:
     resources = ProbeResources()
     try:
         observe(PathTarget("127.0.0.1", 1), resources=resources)
-        before = len(list(Path("/proc/self/fd").iterdir()))
+        before = len(list(Path("/dev/fd").iterdir()))
         for _ in range(30):
             observe(PathTarget("127.0.0.1", 1), resources=resources)
-        assert len(list(Path("/proc/self/fd").iterdir())) == before
+        assert len(list(Path("/dev/fd").iterdir())) == before
     finally:
         resources.close()
 

@@ -138,9 +138,9 @@ def test_udp_probes_close_descriptors() -> None:
     try:
         with server(echo) as port:
             observe(UdpTarget("127.0.0.1", port), resources=resources)
-            before = len(list(Path("/proc/self/fd").iterdir()))
+            before = len(list(Path("/dev/fd").iterdir()))
             for _ in range(2000):
                 observe(UdpTarget("127.0.0.1", port), resources=resources)
-            assert len(list(Path("/proc/self/fd").iterdir())) == before
+            assert len(list(Path("/dev/fd").iterdir())) == before
     finally:
         resources.close()
