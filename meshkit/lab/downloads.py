@@ -69,7 +69,10 @@ def install(wanted: Collection[ToolRelease], observe: Observer = ignore) -> list
         return []
     observe(Started(TASK, "lab"))
     begin = time.monotonic()
-    opener = build_opener(HTTPSHandler(context=ssl.create_default_context()))
+    tls = ssl.create_default_context()
+    # From Python 3.13, the default refuses mirrors and proxies whose certificates lack key identifiers.
+    tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    opener = build_opener(HTTPSHandler(context=tls))
     downloads = [_Download(release, opener) for release in wanted]
     for download in downloads:
         download.start()

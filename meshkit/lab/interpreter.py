@@ -45,6 +45,17 @@ def files() -> dict[str, Path]:
     return found
 
 
+def get_image_path(library: Path) -> str:
+    """Return the path in the image for a shared library that ldd lists.
+
+    Relocatable Pythons, as from conda-forge, find their libraries relative to their own files, which move to PREFIX.
+    """
+    path = Path(os.path.normpath(library))
+    if ".." in library.parts and path.is_relative_to(sys.base_prefix):
+        return f"{PREFIX}/{path.relative_to(sys.base_prefix)}"
+    return str(library)
+
+
 def libgcc(libraries: Iterable[Path]) -> dict[str, Path]:
     """Return the path of libgcc_s if ``libraries`` contains the C library, which loads libgcc_s at run time."""
     paths = (library.with_name("libgcc_s.so.1") for library in libraries if library.name == "libc.so.6")
