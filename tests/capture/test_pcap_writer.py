@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from capture.traffic import BACKEND, tls
+from linux_only import needs_linux
 from meshkit.capture.pcap_reader import read_file
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.errors import MeshkitError, UsageError
@@ -55,6 +56,7 @@ def test_invalid_output_path_is_usage_error(tmp_path: Path, path: str) -> None:
         CaptureWriter(tmp_path / path, force=True).check()
 
 
+@needs_linux("/dev/full")
 def test_full_disk_is_reported() -> None:
     with CaptureWriter(Path("/dev/full"), force=True) as file:
         file.write(WIRE.packets[0])

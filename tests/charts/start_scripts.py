@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from charts.rendering import CHARTS
+from linux_only import require_linux
 
 SERVER = "consul/files/server.sh"
 GATEWAY = "consul/files/gateway.sh"
@@ -70,6 +71,7 @@ class Run:
 
 def run(folder: Path, script: str, *, unknown: str = "nothing", cluster: object = CLUSTER) -> Run:
     """Run a script. ``unknown`` is a pattern for the configuration keys and flags that Consul's version lacks."""
+    require_linux("the scripts of pods")
     files = {
         "bin/consul": CONSUL,
         "bin/curl": CURL,

@@ -12,6 +12,9 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from charts.rendering import CHARTS
+from linux_only import needs_linux
+
+pytestmark = needs_linux("the scripts of pods")
 
 CLOCK = "echo 0 > now; date() { cat now; }; sleep() { next=$(($(date) + $1)); echo $next > now; }\n"
 PATIENT_CURL = 'curl() { command curl "$@" --max-time 60; }\n'

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from charts.rendering import CHARTS
+from linux_only import require_linux
 from meshkit.probes.agent import exposition, peer_results
 from meshkit.probes.agent.metrics import Metrics
 from meshkit.probes.probe import Series
@@ -43,6 +44,7 @@ def rules(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def promtool(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
+    require_linux("the promtool that scripts/setup installs")
     return subprocess.run(["promtool", *arguments], cwd=folder, capture_output=True, text=True, check=False)
 
 

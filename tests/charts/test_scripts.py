@@ -12,6 +12,9 @@ import pytest
 
 from charts.rendering import CHARTS
 from charts.start_scripts import CLUSTER, GATEWAY, OLD_CLUSTER, SERVER, SIDECAR, run
+from linux_only import needs_linux
+
+pytestmark = needs_linux("the scripts of pods")
 
 XDS = {"performance": {"enable_xds_load_balancing": False}}
 SYNC = {"federation_state_anti_entropy_sync_interval": "2s"}

@@ -16,7 +16,10 @@ import pytest
 
 from charts.rendering import CHARTS
 from charts.start_scripts import CLUSTER
+from linux_only import needs_linux
 from probes.authority import Authority
+
+pytestmark = needs_linux("the scripts of pods")
 
 HANDSHAKE_S = 0.6
 """Longer than the script's first connect timeout, as with a small CPU limit."""

@@ -15,6 +15,7 @@ import pytest
 from capture.traffic import BACKEND, tls
 from fakes.captures import counts, packet
 from fakes.federation import FakeFederation
+from linux_only import needs_linux
 from meshkit.capture.pcap_reader import read_file
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.cli import capture_view
@@ -107,6 +108,7 @@ def test_lost_pod_exits_with_1_after_result(meshkit: Meshkit, mesh: FakeFederati
     assert read_file(tmp_path / "x.pcap").packets > 0
 
 
+@needs_linux("/dev/full")
 def test_full_disk_exits_with_1_after_result(meshkit: Meshkit, mesh: FakeFederation) -> None:
     del mesh
     result = meshkit("capture", "aks", "--for", "1s", "-w", "/dev/full", "--force")

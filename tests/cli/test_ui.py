@@ -20,6 +20,7 @@ import pytest
 
 from fakes.faults import signal_other_thread
 from fakes.federation import described
+from linux_only import needs_linux
 from meshkit.cli.ui import _open_browser, _print_after_enter
 from meshkit.federation.state.state_directory import State
 
@@ -33,6 +34,7 @@ def environment(tmp_path: Path) -> dict[str, str]:
     return os.environ | {"KUBECONFIG": str(tmp_path / "missing")}
 
 
+@needs_linux("signals to threads")
 def test_ui_prints_address_for_scripts_and_ends_after_sigint(environment: dict[str, str]) -> None:
     with subprocess.Popen([*COMMAND, "--port", "0"], stdout=subprocess.PIPE, text=True, env=environment) as process:
         assert process.stdout
@@ -57,6 +59,7 @@ def test_occupied_port_is_reported(environment: dict[str, str]) -> None:
     assert f"can't listen on port {port}" in done.stderr
 
 
+@needs_linux("signals to threads")
 def test_enter_prints_new_address_until_sigint(environment: dict[str, str]) -> None:
     command, (keyboard, terminal) = [*COMMAND, "--port", "0"], os.openpty()
     with subprocess.Popen(command, stdin=terminal, stdout=subprocess.PIPE, text=True, env=environment) as process:

@@ -16,7 +16,10 @@ from pathlib import Path
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.lab import images, interpreter
+
+pytestmark = needs_linux("the lab's tools")
 
 
 @pytest.fixture

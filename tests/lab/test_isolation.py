@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -12,7 +13,9 @@ import pytest
 
 from meshkit.lab import isolation
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can make mount namespaces")
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux" or os.geteuid() != 0, reason="only root on Linux can make mount namespaces"
+)
 
 SETTINGS = [f"/proc/sys/{name}" for name in isolation.KERNEL_SETTINGS]
 

@@ -10,8 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.errors import MeshkitError
 from meshkit.lab import mounts
+
+pytestmark = needs_linux("mounts")
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")
 DELETE = "import sys; from pathlib import Path; from meshkit.lab import mounts; mounts.delete(Path(sys.argv[1]))"

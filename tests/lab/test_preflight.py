@@ -7,8 +7,11 @@ import sys
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.lab import packages, preflight
+
+pytestmark = needs_linux("the lab")
 
 
 def test_hint_for_user_without_root_survives_sudo(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from lab.release_site import GOOD, HOST, Site
+from linux_only import needs_linux
 from meshkit.errors import MeshkitError
 from meshkit.events import Event, Note
 from meshkit.lab import downloads, preflight, toolchain
@@ -23,7 +24,7 @@ CONSUL = toolchain.CONSUL
 TOOLS = toolchain.TOOLS
 
 
-pytestmark = pytest.mark.usefixtures("cache")
+pytestmark = [pytest.mark.usefixtures("cache"), needs_linux("the lab's tools")]
 
 
 def program(path: Path, *lines: str) -> Path:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 from meshkit.probes.engine import Engine
@@ -10,6 +11,8 @@ from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
 
 SERIES = Series("local", "there", "service", "test")
+CLOCK = "kernel" if sys.platform == "linux" else "user"
+"""The source of round-trip times on this machine."""
 
 
 def patience_s(reason: str) -> float:

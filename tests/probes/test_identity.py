@@ -8,6 +8,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from linux_only import needs_linux
 from meshkit.probes.identity import MeshCertificate, TlsContexts
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe_resources import ProbeResources
@@ -15,6 +16,8 @@ from meshkit.probes.reasons import ProbeFailed
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.once import observe
+
+pytestmark = needs_linux("keys in memory")
 
 SPIFFE = "spiffe://b6fc.consul/ns/default/dc/aks/svc/mesh-probe"
 

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.probes import reasons
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import tcp
@@ -50,6 +51,7 @@ def test_missing_kernel_memory_is_prober_fault(code: int) -> None:
     assert "no_memory" in reasons.PROBER_FAULTS
 
 
+@needs_linux("the socket class that the test replaces")
 def test_missing_source_ports_are_no_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     with responders.tcp(lambda connection: connection.recv(1)) as port, socket.socket() as holder:
         holder.connect(("127.0.0.1", port))

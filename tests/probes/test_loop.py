@@ -11,6 +11,7 @@ from time import monotonic
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.probes import loop as loops
 from meshkit.probes.loop import (
     BATCH,
@@ -85,7 +86,7 @@ def test_event_resumes_mechanism(loop: Loop, pair: tuple[socket.socket, socket.s
     ended = start(loop, wait_for(pair[0]))
     pair[1].send(b"x")
     drive(loop)
-    assert ended[0].detail == str(select.EPOLLIN)
+    assert ended[0].detail == str(select.POLLIN)
 
 
 def test_received_answer_precedes_deadline(loop: Loop, pair: tuple[socket.socket, socket.socket]) -> None:
@@ -191,7 +192,9 @@ def test_exceptions_end_only_their_probe(loop: Loop, error: Exception, reason: s
     assert loop.in_flight == 0
 
 
-@pytest.mark.parametrize("descriptor", [-1, 999_999], ids=["closed", "never open"])
+@pytest.mark.parametrize(
+    "descriptor", [-1, pytest.param(999_999, marks=needs_linux("epoll"))], ids=["closed", "never open"]
+)
 def test_invalid_descriptor_ends_probe(loop: Loop, descriptor: int) -> None:
     closed = []
 

@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.probes import packet_timestamps
 from meshkit.probes.packet_timestamps import Message
+
+pytestmark = needs_linux("packet timestamps")
 
 TESTS = Path(__file__).parents[1]
 FIRST_PROBE = """

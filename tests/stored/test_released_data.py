@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
+from linux_only import needs_linux
 from meshkit.backends.base import Ref
 from meshkit.federation import markers, runner, shared_state
 from meshkit.federation.markers import Marker
@@ -26,6 +27,8 @@ from meshkit.probes.probe import Series
 from meshkit.probes.specs import probes
 from meshkit.probes.summary import Summary
 from released import COMMITS, Release, extract
+
+pytestmark = needs_linux("the code of released commits")
 
 HERE = Path(__file__).parent
 MINUTES = 120

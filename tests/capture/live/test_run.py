@@ -13,6 +13,7 @@ from capture.traffic import tls
 from fakes.captures import _Program, counts, packet
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
+from linux_only import needs_linux
 from meshkit.backends import kube_errors
 from meshkit.backends.base import Ref
 from meshkit.capture.live import capture_target, container, run
@@ -341,6 +342,7 @@ class TestRun:
         assert wire.HEARTBEAT in sent[1:]
         assert sent[-1] == wire.STOP
 
+    @needs_linux("/dev/full")
     def test_full_disk_stops_all_pods(self, mesh: FakeFederation, cluster: FakeCluster) -> None:
         two_pods(cluster)
         cluster.captures.packets = {POD: PACKETS * 2000}

@@ -50,7 +50,7 @@ def _load_system_modules() -> None:
     for name in ("ctypes.util", "urllib.request", "uuid"):
         importlib.import_module(name)
     with suppress(ImportError):  # some tests start a Python without meshkit's dependencies
-        importlib.import_module("scapy.consts")
+        importlib.import_module("scapy.consts").LINUX = False
 
 
 def _remove_names() -> None:

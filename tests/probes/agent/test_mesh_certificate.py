@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.probes.agent import config, mesh_certificate
 from probes.agent import tls
@@ -138,6 +139,7 @@ def test_agent_gets_new_roots_while_its_certificate_is_valid(
         until(lambda: roots.read_text() == "new root\n", "the new roots")
 
 
+@needs_linux("keys in memory")
 def test_agent_gets_certificate_when_consul_is_available_again(
     tmp_path: Path, kubernetes: FakeKubernetes, consul: FakeConsul
 ) -> None:

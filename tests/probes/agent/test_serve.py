@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from fakes.faults import signal_other_thread
+from linux_only import needs_linux
 from meshkit.probes import bundle
 from meshkit.probes.agent.chunks import read_results
 from probes import responders
@@ -109,6 +110,7 @@ def test_killed_prober_is_restarted(agent: Agent, kubernetes: FakeKubernetes, ta
         assert any(event["event"] == "prober_ended" and event["status"] == -9 for event in agent.events)
 
 
+@needs_linux("signals to threads")
 def test_agent_ends_if_another_thread_receives_sigterm(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
     kubernetes.schedule([probe("up", target)])
     with agent.running():
@@ -118,6 +120,7 @@ def test_agent_ends_if_another_thread_receives_sigterm(agent: Agent, kubernetes:
         assert agent.process.wait(DEADLINE_S) == 0
 
 
+@needs_linux("/proc")
 def test_prober_ends_with_daemon(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
     kubernetes.schedule([probe("up", target)])
     with agent.running():

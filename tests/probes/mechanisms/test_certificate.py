@@ -16,6 +16,7 @@ from cryptography.x509.oid import NameOID
 from hypothesis import given
 from hypothesis import strategies as st
 
+from linux_only import require_linux
 from meshkit.probes.mechanisms import certificate
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -48,6 +49,7 @@ def _make(begin: datetime, end: datetime, names: list[Any]) -> x509.Certificate:
 
 def _decode(made: x509.Certificate) -> Any:
     """Decode a certificate like ``_ssl.Certificate.get_info``."""
+    require_linux("memfd_create")
     descriptor = os.memfd_create("certificate")
     try:
         os.write(descriptor, made.public_bytes(serialization.Encoding.PEM))

@@ -14,11 +14,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from linux_only import needs_linux
 from meshkit.probes.mechanisms import dns as mechanism
 from meshkit.probes.mechanisms.dns import DnsTarget
 from probes import responders
 from probes.mechanisms.test_udp import Reply, server
-from probes.once import observe
+from probes.once import CLOCK, observe
 
 NAME = "web.service.consul"
 
@@ -49,7 +50,7 @@ def answers(*records: str, rcode: int = 0) -> Reply:
 def test_answer_has_records_and_kernel_round_trip(kind: str, record: str, value: str) -> None:
     with server(answers(record)) as port:
         sample = observe(DnsTarget(NAME, kind, "127.0.0.1", port))
-    assert (sample.reason, sample.rtt_source, sample.answers) == ("ok", "kernel", (value,))
+    assert (sample.reason, sample.rtt_source, sample.answers) == ("ok", CLOCK, (value,))
 
 
 @pytest.mark.parametrize(
@@ -89,7 +90,7 @@ def _other_sender(endpoint: socket.socket, data: bytes, sender: tuple[str, int])
     ("reply", "says"),
     [
         pytest.param(_other_question, "different question", id="another question"),
-        pytest.param(_other_sender, "127.0.0.2", id="another sender"),
+        pytest.param(_other_sender, "127.0.0.2", id="another sender", marks=needs_linux("unconnected sockets")),
         pytest.param(lambda e, d, s: e.sendto(d, s), "different question", id="the query itself"),
         pytest.param(lambda e, _, s: e.sendto(b"HTTP/1.1 400", s), "invalid DNS message", id="not DNS"),
     ],

@@ -17,7 +17,7 @@ from meshkit.probes.probe import Probe, parse_probe
 from meshkit.probes.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import Authority, server_context
-from probes.once import SERIES, observe
+from probes.once import CLOCK, SERIES, observe
 
 HELLO = b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\nhello\n"
 
@@ -37,7 +37,7 @@ def test_request_has_phases_and_kernel_round_trip() -> None:
         sample = observe(HttpTarget(f"http://127.0.0.1:{port}/", contains="hello"))
     assert sample.ok, sample
     assert set(sample.phases) == {"connect", "write", "processing", "transfer"}
-    assert sample.rtt_source == "kernel"
+    assert sample.rtt_source == CLOCK
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s <= sample.total_s + sample.rtt_error_s
 

@@ -18,7 +18,7 @@ from meshkit.probes.mechanisms.request import build_request
 from probes import http2_server, responders
 from probes.authority import Authority, server_context
 from probes.http2_server import frame
-from probes.once import observe, patience_s
+from probes.once import CLOCK, observe, patience_s
 
 GOAWAY, SETTINGS, HEADERS, CONTINUATION, DATA, PING = 7, 4, 1, 9, 0, 6
 END_STREAM, END_HEADERS = 1, 4
@@ -47,7 +47,7 @@ def test_request_without_tls_has_phases_and_response() -> None:
         sample = observe(_target(port, contains="hello"))
     assert sample.ok, sample
     assert set(sample.phases) == {"connect", "write", "processing", "transfer"}
-    assert sample.rtt_source == "kernel"
+    assert sample.rtt_source == CLOCK
 
 
 def test_tls_negotiates_http2(tmp_path: Path) -> None:

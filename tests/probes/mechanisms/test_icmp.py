@@ -10,20 +10,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from linux_only import needs_linux
 from meshkit.probes import icmp_sockets, packet_timestamps, packets
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.icmp import IcmpTarget
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
-from probes.once import SERIES, observe
+from probes.once import CLOCK, SERIES, observe
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
 @pytest.mark.parametrize("size", [18, 56, 57, 1400])
 def test_reply_has_kernel_round_trip(host: str, size: int) -> None:
     sample = observe(IcmpTarget(host, size), timeout_s=1)
-    assert (sample.reason, sample.rtt_source) == ("ok", "kernel")
+    assert (sample.reason, sample.rtt_source) == ("ok", CLOCK)
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s < sample.phases["reply"]
 
@@ -40,6 +41,7 @@ def test_missing_permission_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
     assert (sample.reason, sample.rtt_s) == ("not_permitted", None)
 
 
+@needs_linux("addresses in 127.0.0.0/8")
 def test_concurrent_probes_share_socket() -> None:
     samples: list[Sample] = []
     resources = ProbeResources()
@@ -51,17 +53,18 @@ def test_concurrent_probes_share_socket() -> None:
     finally:
         resources.close()
     assert len(samples) == 3000
-    assert {(sample.reason, sample.rtt_source) for sample in samples} == {("ok", "kernel")}
+    assert {(sample.reason, sample.rtt_source) for sample in samples} == {("ok", CLOCK)}
 
 
+@needs_linux("packet timestamps")
 def test_timestamps_match_after_send_error() -> None:
     resources = ProbeResources()
     try:
-        assert observe(IcmpTarget("127.0.0.1"), resources=resources).rtt_source == "kernel"
+        assert observe(IcmpTarget("127.0.0.1"), resources=resources).rtt_source == CLOCK
         assert observe(IcmpTarget("::ffff:127.0.0.1"), resources=resources, timeout_s=0.1).rtt_s is None
         with pytest.raises(OSError, match="too long"):
             resources.pings(socket.AF_INET).send((socket.AF_INET, ("127.0.0.1", 0)), 65520)
-        assert observe(IcmpTarget("127.0.0.1"), resources=resources).rtt_source == "kernel"
+        assert observe(IcmpTarget("127.0.0.1"), resources=resources).rtt_source == CLOCK
     finally:
         resources.close()
 

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from scapy.layers.inet import IP, TCP
 from scapy.layers.inet6 import IPv6
 
+from linux_only import needs_linux
 from meshkit.probes import packets
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.mechanisms.syns import build_syn
@@ -22,6 +23,7 @@ from probes.once import observe
 
 
 @pytest.mark.parametrize("method", ["tcp", "icmp"])
+@needs_linux("path probes")
 def test_local_target_is_one_hop_away(method: str) -> None:
     with responders.tcp(lambda connection: connection.recv(1)) as port:
         sample = observe(PathTarget("127.0.0.1", port, method))
@@ -29,6 +31,7 @@ def test_local_target_is_one_hop_away(method: str) -> None:
     assert [answer.rpartition(" ")[0].rpartition(" ")[0] for answer in sample.answers or ()] == ["1 127.0.0.1"]
 
 
+@needs_linux("path probes")
 def test_traces_close_descriptors() -> None:
     resources = ProbeResources()
     try:

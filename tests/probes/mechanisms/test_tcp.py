@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import platform
 import select
 import socket
 from collections.abc import Iterator
@@ -11,12 +12,13 @@ from threading import Thread
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.probes.mechanisms.tcp import RESENT_RTT_ERROR_S, TcpTarget, connect
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import get_errno_reason
 from meshkit.probes.sample import Sample
 from probes import responders
-from probes.once import observe
+from probes.once import CLOCK, observe
 
 
 def test_connection_has_kernel_round_trip() -> None:
@@ -24,7 +26,7 @@ def test_connection_has_kernel_round_trip() -> None:
         sample = observe(TcpTarget("127.0.0.1", port))
     assert sample.ok
     assert set(sample.phases) == {"connect"}
-    assert sample.rtt_source == "kernel"
+    assert sample.rtt_source == CLOCK
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s <= sample.total_s + sample.rtt_error_s
 
@@ -71,6 +73,7 @@ def crowded() -> Iterator[socket.socket]:
         yield listener
 
 
+@needs_linux("TCP_INFO")
 def test_lost_syn_raises_round_trip_error(crowded: socket.socket) -> None:
     def accept_when_it_was_sent_again() -> None:
         with crowded.accept()[0], crowded.accept()[0]:
@@ -85,7 +88,7 @@ def test_lost_syn_raises_round_trip_error(crowded: socket.socket) -> None:
     writable.register(descriptor, select.POLLOUT)
     assert writable.poll(10_000)
     with pytest.raises(StopIteration) as ended:
-        steps.send(select.EPOLLOUT)
+        steps.send(select.POLLOUT)
     ended.value.value.close()
     accepting.join()
     resources.close()
@@ -95,16 +98,19 @@ def test_lost_syn_raises_round_trip_error(crowded: socket.socket) -> None:
     assert record.rtt_s - record.rtt_error_s < 0.0005  # usually microseconds on loopback
 
 
+@pytest.mark.skipif(platform.system() != "Linux", reason="needs the kernel of Linux, whose full listeners drop SYNs")
 def test_spurious_event_is_not_a_connection(crowded: socket.socket) -> None:
     resources = ProbeResources()
     steps = connect(resources, record := Sample(), *crowded.getsockname())
     first = next(steps)
-    assert steps.send(select.EPOLLOUT) == first
+    assert steps.send(select.POLLOUT) == first
     assert record.rtt_s is None
     steps.close()
     resources.close()
 
 
-@pytest.mark.parametrize("code", [errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL, errno.EPROTO, errno.ENONET])
-def test_network_errors_are_not_internal(code: int) -> None:
-    assert get_errno_reason(code, "connect") != "internal"
+@pytest.mark.parametrize(
+    "name", ["EAFNOSUPPORT", "EADDRNOTAVAIL", "EPROTO", pytest.param("ENONET", marks=needs_linux("ENONET"))]
+)
+def test_network_errors_are_not_internal(name: str) -> None:
+    assert get_errno_reason(getattr(errno, name), "connect") != "internal"

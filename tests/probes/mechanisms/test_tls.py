@@ -12,11 +12,12 @@ from typing import Any
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import HOUR, Authority, server_context
-from probes.once import observe, patience_s
+from probes.once import CLOCK, observe, patience_s
 
 SPIFFE = "spiffe://b6fc.consul/ns/default/dc/eks/svc/web"
 DAY = timedelta(days=1)
@@ -36,7 +37,7 @@ def test_handshake_has_phase_round_trip_and_certificate(ca: Authority, tmp_path:
         sample = observe(TlsTarget("127.0.0.1", port, alpn=("http/1.1", "h2"), roots=ca.root))
     assert sample.ok, sample
     assert set(sample.phases) == {"connect", "tls"}
-    assert sample.rtt_source == "kernel"
+    assert sample.rtt_source == CLOCK
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s < sample.total_s
     assert sample.certificate == pytest.approx((time.time() - 3600, time.time() + 3 * 3600), abs=60)
@@ -102,6 +103,7 @@ def test_verify_none_accepts_any_certificate(ca: Authority, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("expected", ["", SPIFFE, "/ns/default/dc/eks/svc/web"])
+@needs_linux("keys in memory")
 def test_verify_mesh_checks_spiffe_id(ca: Authority, tmp_path: Path, expected: str) -> None:
     resources = ProbeResources(identities={"api": ca.identity("spiffe://b6fc.consul/ns/default/dc/aks/svc/api")})
     context = server_context(ca.leaf((), spiffe=SPIFFE), tmp_path, clients=ca.root)
@@ -141,6 +143,7 @@ def test_missing_client_certificate_causes_alert(
     assert (sample.reason, sample.detail) == ("tls_alert", f"the target sent the alert {expected}")
 
 
+@needs_linux("keys in memory")
 def test_certificate_of_other_mesh_causes_alert(ca: Authority, tmp_path: Path) -> None:
     resources = ProbeResources(identities={"api": Authority("another CA").identity(SPIFFE)})
     context = server_context(ca.leaf(), tmp_path, clients=ca.root)
@@ -161,7 +164,7 @@ def _plain(connection: socket.socket) -> None:
 
 
 def _close(connection: socket.socket) -> None:
-    connection.recv(1024)
+    connection.recv(65536)  # unread bytes would cause a reset, and OpenSSL 3.5 sends a longer ClientHello
 
 
 def _reset(connection: socket.socket) -> None:

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from meshkit.probes import packet_timestamps
 from meshkit.probes.mechanisms.udp import UdpTarget
 from meshkit.probes.probe_resources import ProbeResources
-from probes.once import observe
+from probes.once import CLOCK, observe
 
 Reply = Callable[[socket.socket, bytes, tuple[str, int]], None]
 
@@ -53,7 +53,7 @@ def echo(endpoint: socket.socket, data: bytes, sender: tuple[str, int]) -> None:
 def test_echo_has_kernel_round_trip() -> None:
     with server(echo) as port:
         sample = observe(UdpTarget("127.0.0.1", port))
-    assert (sample.reason, sample.rtt_source) == ("ok", "kernel")
+    assert (sample.reason, sample.rtt_source) == ("ok", CLOCK)
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s < sample.phases["reply"]
 
