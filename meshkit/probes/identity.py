@@ -118,7 +118,10 @@ def _load_roots(context: ssl.SSLContext, verify: str, roots: str) -> None:
 def _load_identity(context: ssl.SSLContext, identity: MeshCertificate) -> None:
     if sys.platform != "linux":  # only agents in clusters get mesh certificates
         raise ProbeFailed("no_identity", "mesh certificates need Linux, which can load a key without a file on disk")
-    descriptor = os.memfd_create("identity", os.MFD_CLOEXEC)
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create("identity", os.MFD_CLOEXEC)
+    else:  # Python was built for an old C library, as on conda-forge
+        descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - the file has no name
     try:
         os.write(descriptor, f"{identity.certificate}\n{identity.key}".encode())
         context.load_cert_chain(f"/proc/self/fd/{descriptor}", password=_reject_password)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -131,3 +132,12 @@ def test_missing_identity_is_reported(tmp_path: Path) -> None:
         with pytest.raises(ProbeFailed) as refusal:
             contexts.context("none", "", name, ())
         assert refusal.value.reason == "no_identity"
+
+
+def test_identity_loads_without_memfd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    authority = Authority()
+    certificate, key = (Path(file).read_text() for file in authority.leaf().files(tmp_path))
+    contexts = TlsContexts(None, {"web": MeshCertificate(certificate, key, authority.root)})
+
+    assert contexts.context("mesh", "", "web", ()).get_ca_certs()

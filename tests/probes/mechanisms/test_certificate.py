@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import ssl
+import tempfile
 from datetime import datetime
 from types import SimpleNamespace
 from typing import Any
@@ -16,7 +16,6 @@ from cryptography.x509.oid import NameOID
 from hypothesis import given
 from hypothesis import strategies as st
 
-from linux_only import require_linux
 from meshkit.probes.mechanisms import certificate
 
 KEY = ec.generate_private_key(ec.SECP256R1())
@@ -49,13 +48,9 @@ def _make(begin: datetime, end: datetime, names: list[Any]) -> x509.Certificate:
 
 def _decode(made: x509.Certificate) -> Any:
     """Decode a certificate like ``_ssl.Certificate.get_info``."""
-    require_linux("memfd_create")
-    descriptor = os.memfd_create("certificate")
-    try:
-        os.write(descriptor, made.public_bytes(serialization.Encoding.PEM))
-        return ssl._ssl._test_decode_cert(f"/proc/self/fd/{descriptor}")  # type: ignore[attr-defined]
-    finally:
-        os.close(descriptor)
+    with tempfile.NamedTemporaryFile(buffering=0) as file:
+        file.write(made.public_bytes(serialization.Encoding.PEM))
+        return ssl._ssl._test_decode_cert(file.name)  # type: ignore[attr-defined]
 
 
 @given(TIMES, TIMES, st.lists(GENERAL, max_size=5))
