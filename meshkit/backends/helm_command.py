@@ -98,6 +98,8 @@ class HelmCommand(Command):  # type: ignore[misc]  # the library has no types
             with contextlib.suppress(ProcessLookupError, PermissionError):  # macOS reports EPERM for zombies
                 os.killpg(process.pid, signal.SIGKILL)
             await process.wait()
+            # On Python 3.14, wait() can return while the pipes are open. No public method closes them.
+            process._transport.close()  # type: ignore[attr-defined]  # noqa: SLF001
             raise
         if process.returncode:
             kind = (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import os
 import select
@@ -138,6 +139,15 @@ def test_timeout_is_reported_if_helm_has_just_ended(tmp_path: Path, monkeypatch:
     monkeypatch.setattr(helm_command, "DEADLINE_S", 0.05)
     with pytest.raises(UnreachableError, match="did not finish"):
         client.release("consul", "consul")
+
+
+def test_timeout_closes_pipes_that_outlive_helm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    client = helm(tmp_path, "sleep 2 & exec sleep 600")
+    monkeypatch.setattr(helm_command, "DEADLINE_S", 0.3)
+    monkeypatch.setattr(os, "killpg", os.kill)  # the child keeps the pipes open
+    with pytest.raises(UnreachableError, match="did not finish"):
+        client.release("consul", "consul")
+    gc.collect()  # an open pipe causes a warning, which fails the test
 
 
 def test_timeout_ends_helm_and_its_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
