@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from capture.traffic import Wire, hello, record, tls
+from linux_only import needs_linux
 from meshkit.capture import bundle
 from meshkit.capture.packet import Packet
 from meshkit.capture.pod import program, wire
@@ -155,6 +156,8 @@ def run_command(stdin: bytes) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(argv, input=stdin, capture_output=True, timeout=60, check=False)
 
 
+@needs_linux("the program of a pod")
+@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs a Python with memfd_create, as in pods")
 def test_command_needs_only_stdin() -> None:
     # The program gets all of its code on stdin. It may end with an error because capturing needs CAP_NET_RAW.
     done = run_command(bundle.create_archive() + wire.STOP)

@@ -216,7 +216,8 @@ class TestView:
         assert capsys.readouterr() == ("", "")
 
 
-def test_help_imports_no_packet_library() -> None:
+def test_help_imports_no_packet_library(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("PYTHONPATH", raising=False)  # the simulation of macOS imports scapy
     # Importing scapy takes half a second, which would delay the help.
     code = "import sys, meshkit.cli.capture, meshkit.capture.live.run; print('scapy' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
