@@ -6,10 +6,7 @@ The charts' start scripts ask the program itself, because an image's name may co
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from dataclasses import dataclass
-
-from meshkit.backends.base import Member
 
 
 @dataclass(frozen=True)
@@ -22,20 +19,14 @@ class Capability:
 
     def is_missing_in(self, version: str) -> bool:
         """Return whether a version is too old. An unknown version counts as new."""
-        series = parse_series(version)
-        return bool(series) and series < parse_series(self.since)
+        series = _parse_series(version)
+        return bool(series) and series < _parse_series(self.since)
 
 
-def parse_series(version: str) -> tuple[int, ...]:
+def _parse_series(version: str) -> tuple[int, ...]:
     """Return the first two numbers of a version, or nothing for a text such as ``latest``."""
     found = re.match(r"(\d+)\.(\d+)", version)
     return tuple(map(int, found.groups())) if found else ()
-
-
-def find_oldest_version(members: Iterable[Member], datacenter: str) -> str:
-    """Return the oldest version among a datacenter's living servers, or an empty string."""
-    versions = (each.version for each in members if each.datacenter == datacenter and each.status == "alive")
-    return min(versions, key=lambda version: [int(part) for part in re.findall(r"\d+", version)], default="")
 
 
 ENVOY_VERSION_CHECK = Capability(

@@ -7,6 +7,7 @@ from meshkit.consul import capabilities
 from meshkit.expose.pod.names import MESH_PORT
 from meshkit.expose.proxy_config import get_identity
 from meshkit.exposure import Place
+from meshkit.federation.server_versions import find_oldest_version
 
 
 def register(consul: Consul, place: Place, address: str) -> None:
@@ -14,7 +15,7 @@ def register(consul: Consul, place: Place, address: str) -> None:
     identity = get_identity(place)
     node = {"Node": identity, "Address": address}
     service = {"ID": identity, "Service": identity, "Address": address, "Port": MESH_PORT, "Connect": {"Native": True}}
-    version = capabilities.find_oldest_version(consul.lan_members(), place.datacenter)
+    version = find_oldest_version(consul.lan_members(), place.datacenter)
     if capabilities.EVENTS_AFTER_COMMIT.is_missing_in(version):
         # A gateway's watch misses the write during which it starts (hashicorp/consul#16871). A new service starts such
         # a watch. Of two different writes, the watch always gets one.

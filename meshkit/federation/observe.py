@@ -12,11 +12,12 @@ from functools import partial
 from itertools import permutations
 
 from meshkit.backends.base import Consul, Kube, Manifest, Ref
-from meshkit.consul import acl, capabilities, config_entries, failover, gateway, internal_gateway
+from meshkit.consul import acl, config_entries, failover, gateway, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
+from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import Call, call_all
 from meshkit.kubernetes import get_latest_start, is_ready, secret_text
 from meshkit.model import (
@@ -177,7 +178,7 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
         wan_addresses={member.name: member.address for member in members},
         failovers=failover.parse(defaults, consul.config_entries(RESOLVER)),
         accessible=frozenset(allowed | {name for _, name in config_entries.find_permission_pairs(rules)}),
-        version=capabilities.find_oldest_version(members, dc.name),
+        version=find_oldest_version(members, dc.name),
     )
 
 

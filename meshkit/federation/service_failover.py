@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from meshkit.backends.base import Consul, Manifest
 from meshkit.changes import Change
-from meshkit.consul import capabilities, failover
+from meshkit.consul import failover
 from meshkit.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
@@ -18,6 +18,7 @@ from meshkit.federation.config_entries.compare_and_set import ConfigEntryStore
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.federation.probe_targets import latency
 from meshkit.federation.probe_targets.mesh_discovery import create_calls, create_catalog_calls
+from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model import Datacenter, ServiceFailover
 
@@ -48,7 +49,7 @@ def check_versions(context: Context) -> None:
     """Raise MeshkitError if the Consul servers of a datacenter are too old for failover."""
     members = _read_anywhere(context, lambda consul: consul.wan_members())
     names = (dc.name for dc in context.federation.datacenters)
-    versions = {name: capabilities.find_oldest_version(members, name) for name in names}
+    versions = {name: find_oldest_version(members, name) for name in names}
     for problem in failover.find_version_problems(versions):
         raise problem
 

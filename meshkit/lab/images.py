@@ -133,7 +133,8 @@ def _contents(image: Image) -> dict[str, Path]:
     if image.shell:
         files["/bin/busybox"] = _command("busybox")
     libraries = set(_libraries(tuple(path for path in files.values() if _is_binary(path))))
-    return files | {str(library): library for library in libraries} | interpreter.libgcc(libraries)
+    files |= {interpreter.get_image_path(library): library for library in libraries}
+    return files | interpreter.libgcc(libraries)
 
 
 def _is_binary(path: Path) -> bool:

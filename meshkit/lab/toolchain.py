@@ -94,7 +94,7 @@ LAB = Module(
     f" -X {_HELM}/internal/version.version=v{HELM_VERSION}"
     f" -X {_HELM}/pkg/chartutil.k8sVersionMajor=1 -X {_HELM}/pkg/chartutil.k8sVersionMinor=34",
 )
-CONSUL = Module("consul", {"consul": "github.com/hashicorp/consul"}, 150)
+CONSUL = Module("consul", {"consul": "github.com/hashicorp/consul"}, 200)
 TOOLS = {name: module for module in (LAB, CONSUL) for name in module.packages}
 """The names of the lab's tools, with the modules that build them."""
 

@@ -12,6 +12,7 @@ from meshkit.exposure import Place
 from meshkit.federation import runner, service_failover
 from meshkit.federation.desired import defaults
 from meshkit.federation.observe import observe
+from meshkit.federation.server_versions import find_oldest_version
 from meshkit.model import CONSUL_VERSION_LABEL
 from meshkit.report import status
 
@@ -55,7 +56,7 @@ def test_status_shows_reported_version_and_not_the_tag(mesh):
 def test_oldest_living_server_decides():
     servers = [("aks", "alive", "1.22.10"), ("aks", "alive", "1.22.9"), ("aks", "left", OLD), ("eks", "alive", OLD)]
     members = [Member("server", datacenter, state, "", version) for datacenter, state, version in servers]
-    assert capabilities.find_oldest_version(members, "aks") == "1.22.9"
+    assert find_oldest_version(members, "aks") == "1.22.9"
 
 
 def test_failover_names_version_that_it_needs(mesh):

@@ -13,6 +13,7 @@ from meshkit.consul import capabilities
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
+from meshkit.federation.server_versions import find_oldest_version
 from meshkit.kubernetes import is_ready
 from meshkit.model import Datacenter
 
@@ -64,7 +65,7 @@ def create_ca_prompt(context: Context, datacenter: Datacenter) -> Callable[[], N
         with suppress(MeshkitError):
             consul = context.consul(datacenter.name)
             consul.services(context.federation.primary.name)  # raises UnreachableError
-            version = capabilities.find_oldest_version(consul.lan_members(), datacenter.name)
+            version = find_oldest_version(consul.lan_members(), datacenter.name)
             if not consul.has_mesh_ca() and not capabilities.LEADERSHIP_TRANSFER.is_missing_in(version):
                 consul.transfer_leadership()
             is_done = True
