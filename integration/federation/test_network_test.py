@@ -44,17 +44,9 @@ def list_leftovers(mesh: Mesh) -> list[str]:
 def write_file(mesh: Mesh, folder: Path, **settings: object) -> str:
     """Write a mesh.yaml with these settings for the secondary, and return its path."""
     primary, secondary = mesh.names
-    datacenters = {primary: {"context": primary}, secondary: {"context": secondary, **settings}}
-    (folder / "mesh.yaml").write_text(
-        yaml.safe_dump(
-            {
-                "primary": primary,
-                "chart": CHART,
-                "values": {"global": {"image": CONSUL_IMAGE}},
-                "datacenters": datacenters,
-            }
-        )
-    )
+    datacenters = {name: {"context": name, "values": {"global": {"image": CONSUL_IMAGE}}} for name in mesh.names}
+    datacenters[secondary] |= settings
+    (folder / "mesh.yaml").write_text(yaml.safe_dump({"primary": primary, "chart": CHART, "datacenters": datacenters}))
     return str(folder / "mesh.yaml")
 
 

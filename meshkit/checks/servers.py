@@ -68,7 +68,7 @@ CHECKS = (
     Check(
         "consul_unsupported",
         "servers",
-        "HashiCorp still supports the Consul version of each datacenter",
+        "HashiCorp still supports the Consul version of each datacenter outside the lab",
         f"upgrade Consul: meshkit upgrade --consul-version {official.consul_version(official.VERSIONS[-1])}",
         _find_unsupported,
         on_failure="warn",

@@ -59,7 +59,8 @@ def find_version_problems(versions: Mapping[str, str]) -> Iterator[MeshkitError]
     for version in sorted(filter(ENVOY_EXTENSIONS.is_missing_in, set(versions.values()))):
         yield MeshkitError(
             f"failover needs Consul {ENVOY_EXTENSIONS.since} or later, but the servers have version {version}",
-            hint="use a newer Consul, or expose the Service, which fails over with any version: meshkit expose --help",
+            hint="use a newer Consul, which a lab has only with the official download. Or expose the Service, which "
+            "fails over with any version: meshkit expose --help",
             scope=", ".join(name for name, found in versions.items() if found == version),
         )
 

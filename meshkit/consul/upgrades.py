@@ -42,6 +42,11 @@ def explain_refusal(current: str, wanted: str) -> str:
     before, after = get_series(current), get_series(wanted)
     if before == after == LAB_SERIES:
         return ""
+    if before == LAB_SERIES:
+        return (
+            f"can't change Consul {current} to another series, because meshkit uses it only in labs without the "
+            "official download. Run meshkit lab tools --download, and then create new clusters"
+        )
     for version, its_series in ((current, before), (wanted, after)):
         if its_series not in SERIES:
             first, last = SERIES[0], SERIES[-1]

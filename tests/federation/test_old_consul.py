@@ -82,7 +82,7 @@ def test_only_older_series_lack_capability(version, expected):
 
 def test_lab_can_change_only_its_patch_release():
     assert upgrades.explain_refusal(OLD, "1.14.10") == ""
-    assert upgrades.explain_refusal(OLD, "1.22.7")
+    assert "meshkit lab tools --download" in upgrades.explain_refusal(OLD, "1.22.7")
     assert upgrades.explain_refusal("1.22.7", OLD)
 
 

@@ -196,4 +196,6 @@ def _compare(before: Datacenter | Federation, after: Datacenter | Federation, sc
 def _format(value: object) -> str:
     if isinstance(value, tuple):
         return ", ".join(map(str, value)) or "none"
-    return "none" if value in ("", {}) else str(value)
+    if isinstance(value, Mapping):
+        return ", ".join(f"{key} ({_format(each)})" if each else str(key) for key, each in value.items()) or "none"
+    return "none" if value == "" else str(value)

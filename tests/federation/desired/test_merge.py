@@ -214,3 +214,8 @@ def test_new_light_chart_keeps_upgraded_version() -> None:
     found = merge.resolve(replace(BEFORE, chart_path="/srv/light", chart_version="0.2.0"), UPGRADED, None)
     assert found.chart_path == "/srv/light"
     assert {dc.values["global"]["image"] for dc in found.datacenters} == {"docker.io/hashicorp/consul:1.22.8"}
+
+
+def test_changed_mapping_is_described_in_words(world) -> None:
+    after = replace(world.federation, failover={"api": (), "web": ("eks", "aks")})
+    assert list(merge.describe(world.federation, after)) == ["failover: api, web (eks, aks) instead of none"]
