@@ -7,13 +7,12 @@ import time
 from collections.abc import Callable
 
 import pytest
-from clusters import Lab
+from clusters import CONSUL_IMAGE, Lab
 
 from meshkit.backends.base import Manifest, Ref
 from meshkit.backends.kube import KubeClient
 from meshkit.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
 from meshkit.kubernetes import is_ready
-from meshkit.lab.images import CONSUL
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab
@@ -30,7 +29,7 @@ def kube(lab: Lab) -> KubeClient:
 def place(lab: Lab, kube: KubeClient, namespace: Callable[[str], str]) -> str:
     """Create a pod with a shell, and return its namespace."""
     name = namespace(lab.names[0])
-    container = {"name": CONTAINER, "image": CONSUL, "command": ["/bin/sleep", "600"]}
+    container = {"name": CONTAINER, "image": CONSUL_IMAGE, "command": ["/bin/sleep", "600"]}
     spec = {"containers": [container], "terminationGracePeriodSeconds": 0, "automountServiceAccountToken": False}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": POD, "namespace": name}, "spec": spec}
     wait_until(lambda: _applied(kube, pod), 30, "the namespace's service account")

@@ -79,7 +79,7 @@ def test_servers_and_gateways_are_spread_over_zones_by_default(
         context = defaults.resolve_defaults(opened)
         create_pods(context, context.federation.primary)
 
-    (note,) = (event.text for event in events if isinstance(event, Note))
+    (note,) = (event.text for event in events if isinstance(event, Note) and "servers" in event.text)
     assert note.startswith("3 Consul servers and 2 mesh gateways, because the cluster has 6 nodes")
     assert len(find_zones(kube, datacenter.namespace, SERVER_SELECTOR, 3)) == 3
     assert len(find_zones(kube, datacenter.namespace, GATEWAY_SELECTOR, 2)) == 2

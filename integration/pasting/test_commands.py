@@ -10,18 +10,35 @@ import sys
 from pathlib import Path
 
 import pytest
-from clusters import FIRST, SECOND
+from clusters import FIRST, SECOND, needs
 from federation.mesh import Mesh, wait_for
 from pasting import catalog
 from pasting.shell import paste
 
+from meshkit.consul.capabilities import ENVOY_EXTENSIONS
+
 pytestmark = pytest.mark.lab
 
 
-def test_commands_of_all_causes_and_checks_work(federated: Mesh) -> None:
-    problems = catalog.find_problems(federated.lab)
+FOR_NEWER_CONSUL = ("failover_incomplete:", "consul_unsupported:")
+"""The codes whose commands meshkit refuses with the Consul that the lab builds."""
 
-    assert not problems, "\n".join(f"{command}\n  {problem}" for command, problem in problems.items())
+
+@pytest.fixture(scope="module")
+def problems(federated: Mesh) -> list[str]:
+    """Paste all commands, and return the code, the command and the output of each one that doesn't work."""
+    return [f"{command}\n  {problem}" for command, problem in catalog.find_problems(federated.lab).items()]
+
+
+def test_commands_of_all_causes_and_checks_work(problems: list[str]) -> None:
+    found = [each for each in problems if not each.startswith(FOR_NEWER_CONSUL)]
+    assert not found, "\n".join(found)
+
+
+@needs(ENVOY_EXTENSIONS)
+def test_commands_for_failover_and_upgrades_work(problems: list[str]) -> None:
+    found = [each for each in problems if each.startswith(FOR_NEWER_CONSUL)]
+    assert not found, "\n".join(found)
 
 
 def test_consul_passes_stdin_arguments_and_exit_code(federated: Mesh) -> None:

@@ -14,9 +14,10 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from clusters import CONSUL_IMAGE, Lab
+from clusters import CONSUL_IMAGE, CONSUL_VERSION, Lab
 
 from meshkit.backends.base import Manifest
+from meshkit.consul.capabilities import ENVOY_VERSION_CHECK
 from meshkit.federation.context import Context
 from meshkit.lab.waiting import wait_until
 
@@ -26,10 +27,11 @@ TOKEN_SECRET = "trace-token"
 PYTHON_IMAGE, ENVOY_IMAGE = "docker.io/library/python:3.13-slim", "docker.io/envoyproxy/envoy:v1.36.4"
 STARTED_S = 60.0
 
-BOOTSTRAP = """
+ANY_ENVOY = "" if ENVOY_VERSION_CHECK.is_missing_in(CONSUL_VERSION) else "-ignore-envoy-compatibility"
+BOOTSTRAP = f"""
 until consul connect envoy -proxy-id="$PROXY_ID" -node-name="$NODE" -grpc-addr="$CONSUL_GRPC" \\
   -grpc-ca-file="$CONSUL_CACERT" -envoy-ready-bind-address="$POD_IP" -envoy-ready-bind-port=20200 \\
-  -ignore-envoy-compatibility -bootstrap > /envoy/bootstrap.json
+  {ANY_ENVOY} -bootstrap > /envoy/bootstrap.json
 do sleep 0.2
 done
 """

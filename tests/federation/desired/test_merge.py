@@ -189,7 +189,7 @@ def test_file_without_image_keeps_upgraded_version() -> None:
 def test_file_with_other_version_is_refused() -> None:
     first, *others = BEFORE.datacenters
     other = replace(first, values={"global": {"image": "registry.example/consul:1.22.7"}})
-    with pytest.raises(UsageError, match=r"registry\.example/consul:1\.22\.7, but meshkit upgrade installed"):
+    with pytest.raises(UsageError, match=r"registry\.example/consul:1\.22\.7, but the federation uses"):
         merge.resolve(replace(BEFORE, datacenters=(other, *others)), UPGRADED, None)
 
 
