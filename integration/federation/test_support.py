@@ -37,13 +37,14 @@ def test_bundle_contains_everything_except_secrets(federated: Mesh, tmp_path: Pa
         assert len(dumps) == 2
         assert all(json.loads(files[path])["configs"] for path in dumps)
         assert json.loads(files[f"consul/{name}/services.json"])["consul"]
+        assert json.loads(files[f"consul/{name}/config-entries.json"])["proxy-defaults"]
     assert "traced in" in files["doctor.txt"]
     index = files["index.html"]
     assert [path for path in files if path != "index.html" and f'href="./{path}"' not in index] == []
     secrets = {"canary": CANARY, **_secrets(federated)}
     leaks = {(name, path) for path, text in files.items() for name, value in secrets.items() if value in text}
     assert leaks == set()
-    assert "Could not be read" not in index
+    assert index.partition("Data that could not be read")[2][:1000] == ""
 
 
 def _unpacked(target: Path) -> dict[str, str]:

@@ -39,6 +39,11 @@ LEADERSHIP_TRANSFER = Capability(
     since="1.15",
     without="If a new secondary reaches the primary late, `federate` waits up to 256 s longer for the mesh CA",
 )
+API_GATEWAYS = Capability(
+    "config entries of the kind `api-gateway`",
+    since="1.15",
+    without="Support bundles leave this kind out",
+)
 ENVOY_EXTENSIONS = Capability(
     "the Envoy extension `property-override`",
     since="1.16",
@@ -64,6 +69,7 @@ UNLIMITED_XDS_STREAMS = Capability(
 CAPABILITIES = (
     ENVOY_VERSION_CHECK,
     LEADERSHIP_TRANSFER,
+    API_GATEWAYS,
     ENVOY_EXTENSIONS,
     EVENTS_AFTER_COMMIT,
     DNS_TOKEN,

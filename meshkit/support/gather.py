@@ -20,11 +20,13 @@ from typing import Any, TypeVar
 
 import meshkit
 from meshkit.backends.base import Consul, Manifest
+from meshkit.consul.capabilities import API_GATEWAYS
 from meshkit.errors import MeshkitError
 from meshkit.events import Progress
 from meshkit.federation.context import Context
 from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import observe
+from meshkit.federation.server_versions import find_oldest_version
 from meshkit.model import Datacenter
 from meshkit.probes.control import results
 from meshkit.support import clusters
@@ -241,5 +243,13 @@ def _create_requests(context: Context, dc: Datacenter, consul: Consul) -> dict[s
         "services-elsewhere": lambda: {
             other.name: sorted(consul.services(other.name)) for other in context.federation.datacenters if other != dc
         },
-        "config-entries": lambda: {kind: list(consul.config_entries(kind)) for kind in CONFIG_ENTRY_KINDS},
+        "config-entries": lambda: _read_config_entries(consul, dc.name),
     }
+
+
+def _read_config_entries(consul: Consul, datacenter: str) -> dict[str, list[Any]]:
+    """Return the entries of each kind that the servers' version has."""
+    kinds = list(CONFIG_ENTRY_KINDS)
+    if API_GATEWAYS.is_missing_in(find_oldest_version(consul.lan_members(), datacenter)):
+        kinds.remove("api-gateway")
+    return {kind: list(consul.config_entries(kind)) for kind in kinds}
