@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 __version__ = "0.2.0"
 __all__ = [
+    "BandwidthReport",
     "Candidate",
     "CheckReport",
     "Diagnosis",
@@ -42,6 +43,7 @@ _MODULES = {
     "events": "Event",
     "expose.flows": "TrafficReport",
     "model.federation": "Candidate FederationState",
+    "probes.bandwidth.results": "BandwidthReport",
     "probes.probe_report": "ProbeReport",
     "trace.result": "Diagnosis",
 }
@@ -57,6 +59,7 @@ if TYPE_CHECKING:
     from meshkit.events import Event
     from meshkit.expose.flows import TrafficReport
     from meshkit.model.federation import Candidate, FederationState
+    from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.result import Diagnosis
 else:

@@ -4,13 +4,22 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, TypedDict
 
 Duration = str | float
 """Seconds, or a text such as ``200ms``."""
 
 File = str | os.PathLike[str]
 Passphrase = str | bytes | None
+
+
+class Load(TypedDict, total=False):
+    """The ``connections`` and ``duration`` of bandwidth tests, their cap on bytes, and whether to skip the way back."""
+
+    connections: int
+    duration: Duration
+    max_bytes: str | int
+    one_way: bool
 
 
 def as_texts(given: str | Iterable[str]) -> tuple[str, ...]:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
-from meshkit.api.arguments import Duration, File, Passphrase, as_bytes, as_pairs, as_texts
+from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.api.mesh import Mesh, Timing
 from meshkit.config import duration
 from meshkit.errors import UsageError
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from meshkit.api.results import Result
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.federation.caller import Caller
+    from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.plain.arguments import Via
     from meshkit.trace.result import Diagnosis
@@ -257,6 +258,37 @@ class Fleet:
             pace = parse_pace(mechanism, **timing)
             agents = AgentSettings(via, image, as_texts(source_ranges))
             return plain_probes.probe(caller, plain_probes.PlainRun(choice, wanted, pace, agents, as_texts(expect)))
+
+    def probe_bandwidth(
+        self,
+        source: str,
+        destination: str,
+        *,
+        contexts: Sequence[str] = (),
+        namespace: str = "",
+        expect: str | Sequence[str] = (),
+        prices: Mapping[str, float] | Sequence[str] = (),
+        price_file: File = "",
+        via: str = "pods",
+        image: str = "",
+        source_ranges: Sequence[str] = (),
+        dry_run: bool = False,
+        **load: Unpack[Load],
+    ) -> BandwidthReport:
+        """Measure the throughput between any two clusters, like ``meshkit probe bandwidth --no-mesh``.
+
+        Clouds charge for the bytes. Load balancers need ``via``, because programs confirm everything by default.
+        """
+        from meshkit.api import bandwidth
+        from meshkit.api.plain_clusters import ClusterChoice
+        from meshkit.probes.bandwidth.settings import parse_settings
+        from meshkit.probes.plain.settings import AgentSettings
+
+        settings = parse_settings(source, destination, expect=as_texts(expect), **load)
+        run = bandwidth.BandwidthRun(settings, as_pairs(prices), os.fspath(price_file), dry_run=dry_run)
+        with self._attend() as caller:
+            choice = ClusterChoice(as_texts(contexts) or (source, destination), (), namespace)
+            return bandwidth.measure_plain(caller, choice, AgentSettings(via, image, as_texts(source_ranges)), run)
 
     def trace(
         self,

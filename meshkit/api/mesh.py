@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict, Unpack
 
-from meshkit.api.arguments import Duration, File, Passphrase, as_bytes, as_pairs, as_texts
+from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.config.duration import parse_option
 from meshkit.consul.config_entries import Action, Intention
 from meshkit.model.exposure import ExposeRequest, Jwt
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from meshkit.federation.context import Context
     from meshkit.federation.desired.lookup import FederationChoice
     from meshkit.fleet.steps import Step
+    from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.result import Diagnosis
 
@@ -240,6 +241,26 @@ class Mesh:
         ):
             return probe_runs.run_matrix(context, spec, pace)
 
+    def probe_bandwidth(
+        self,
+        source: str,
+        destination: str,
+        *,
+        expect: str | Sequence[str] = (),
+        prices: Mapping[str, float] | Sequence[str] = (),
+        price_file: File = "",
+        dry_run: bool = False,
+        **load: Unpack[Load],
+    ) -> BandwidthReport:
+        """Measure the throughput through the mesh, like ``meshkit probe bandwidth``. Clouds charge for the bytes."""
+        from meshkit.api import bandwidth
+        from meshkit.probes.bandwidth.settings import parse_settings
+
+        settings = parse_settings(source, destination, expect=as_texts(expect), **load)
+        run = bandwidth.BandwidthRun(settings, as_pairs(prices), os.fspath(price_file), dry_run=dry_run)
+        with self._attend() as caller:
+            return bandwidth.measure_mesh(caller, self._choice, run)
+
     def schedule_probes(self, file: File = "") -> Result:
         """Replace the schedule with a probes.yaml (default: all layers every 10 s)."""
         from meshkit.api import probe_runs
@@ -313,12 +334,11 @@ class Mesh:
         *,
         dry_run: bool,
     ) -> Result:
-        from meshkit.api import results
-        from meshkit.expose import steering
+        from meshkit.api import results, steering
         from meshkit.federation import runner
 
         with self._connect_for_exposures() as (_, context):
-            steps = get_steps(steering.Steering(context, service, datacenter))
+            steps = get_steps(steering.prepare(context, service, datacenter))
             return results.Result(context.federation, (runner.run_dry if dry_run else runner.run)(context, steps))
 
     def _set_intention(self, source: str, destination: str, action: Action | None) -> bool:

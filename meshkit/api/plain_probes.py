@@ -89,7 +89,7 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
             session.raise_errors(errors, len(involved))
         text = f"{count(len(started), 'temporary pod')} in namespace {found.clusters[0].namespace}"
         caller.observe(Finished(agents.TASK, time.monotonic() - began, text=text))
-        chosen = _choose_routes(caller, session, started, pairs, run.agents) if pairs else {}
+        chosen = choose_routes(caller, session, started, pairs, run.agents) if pairs else {}
         plan = replace(
             routes.create_plan([spec], started, chosen),
             notes=tuple(routes.describe(session, chosen)),
@@ -98,7 +98,7 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
         yield PreparedRun(session, plan, {name: error.text for name, error in errors.items()})
 
 
-def _choose_routes(
+def choose_routes(
     caller: Caller,
     session: AnySession,
     started: Mapping[str, agents.Agent],
@@ -117,9 +117,10 @@ def _choose_routes(
         for line in routes.describe_policies(session, list(started)):
             caller.say(line)
         caller.say("to measure them nevertheless, use --via pods; for private load balancers, use --via internal")
-    balancers = load_balancers.LoadBalancers(session, read_features, given.source_ranges)
+    balancers = load_balancers.LoadBalancers(session, read_features, given.source_ranges, given.extra_ports)
     session.each(lambda cluster: balancers.find_provider(cluster, kind), map(session.get_cluster, via))
-    caller.say(f"this run needs {kind} load balancers with port {responder.PORT}, for which clouds charge")
+    ports = " and ".join(f"port {port}" for port in (responder.PORT, *given.extra_ports))
+    caller.say(f"this run needs {kind} load balancers with {ports}, for which clouds charge")
     caller.confirm(f"create temporary {kind} load balancers in {', '.join(via)}?")
     began = time.monotonic()
     caller.observe(Started(load_balancers.TASK))
@@ -134,14 +135,14 @@ def _create_spec(run: PlainRun, clusters: Sequence[PlainCluster]) -> ProbeSpec:
     if LOCAL in names:
         context = shlex.quote(clusters[names.index(LOCAL)].context)
         raise UsageError(f"the name {LOCAL} means this machine", hint=f"rename the cluster: --context NAME={context}")
-    sources, destinations = ([_find_name(w, clusters) for w in ends] for ends in (wanted.sources, wanted.destinations))
+    sources, destinations = ([find_name(w, clusters) for w in ends] for ends in (wanted.sources, wanted.destinations))
     is_between_clusters = not wanted.mechanism and set(destinations) <= set(names)
     layers = wanted.layers or ((NETWORK,) if is_between_clusters else ())
     wanted = replace(wanted, sources=sources, destinations=destinations, layers=layers)
     return settings.adapt_spec(create_spec(wanted, names, run.timing, run.expect), names)
 
 
-def _find_name(word: str, clusters: Sequence[PlainCluster]) -> str:
+def find_name(word: str, clusters: Sequence[PlainCluster]) -> str:
     """Return the name of the cluster that an argument refers to. Return an address or ``local`` unchanged."""
     known = {each.context: each.name for each in clusters} | {each.name: each.name for each in clusters}
     if word not in known and (word == LOCAL or parse_address(word)):

@@ -73,6 +73,12 @@ certificate and one intention.
 {{- $endpoints := list (dict "endpoint" (dict "address" $address)) -}}
 {{- $clusters = list (dict "name" "agent" "type" "STATIC" "connect_timeout" "1s" "load_assignment" (dict
   "cluster_name" "agent" "endpoints" (list (dict "lb_endpoints" $endpoints)))) -}}
+{{/* A receiver listens on port 9280 only while meshkit probe bandwidth runs. Consul's HTTP listeners allow no other upgrade. */}}
+{{- $routes = prepend $routes (dict "match" (dict "path" "/bandwidth") "route" (dict
+  "cluster" "bandwidth" "timeout" "0s" "upgrade_configs" (list (dict "upgrade_type" "websocket")))) -}}
+{{- $receiver := dict "endpoint" (dict "address" (dict "socket_address" (dict "address" "127.0.0.1" "port_value" 9280))) -}}
+{{- $clusters = append $clusters (dict "name" "bandwidth" "type" "STATIC" "connect_timeout" "1s" "load_assignment" (dict
+  "cluster_name" "bandwidth" "endpoints" (list (dict "lb_endpoints" (list $receiver))))) -}}
 {{- end -}}
 {{- $hosts := list (dict "name" "echo" "domains" (list "*") "routes" $routes) -}}
 {{- $router := dict "name" "router" "typed_config" (dict "@type" (printf "%s.http.router.v3.Router" $type)) -}}

@@ -67,10 +67,10 @@ def _allow_probes(context: Context, plan: MeshPlan, length: RunLength, notes: li
     try:
         yield
     except BaseException:
-        for note in _remove_intentions(context, plan, owner):
+        for note in remove_intentions(context, plan.pairs, owner):
             context.observe(Note(note))
         raise
-    notes += _remove_intentions(context, plan, owner)
+    notes += remove_intentions(context, plan.pairs, owner)
 
 
 def _find_undecided_pairs(context: Context, plan: MeshPlan) -> Sequence[Pair]:
@@ -83,14 +83,14 @@ def _find_undecided_pairs(context: Context, plan: MeshPlan) -> Sequence[Pair]:
     )
 
 
-def _remove_intentions(context: Context, plan: MeshPlan, owner: Owner | None) -> list[str]:
+def remove_intentions(context: Context, pairs: Sequence[Pair], owner: Owner | None) -> list[str]:
     """Delete the run's intentions. If that fails, return a note, so that the results are not lost."""
     if owner is None:
         return []
     try:
         temporary_intentions.remove(context, owner.name)
     except MeshkitError as error:
-        source, destination = plan.pairs[0]
+        source, destination = pairs[0]
         command = f"meshkit intentions delete {probe_service(source.name)} {probe_service(destination.name)}"
         later = f"The first probe run or meshkit federate after {owner.until:%F %H:%M} UTC deletes these intentions"
         reason = f"can't delete the intentions of this run: {error.message}"

@@ -27,6 +27,7 @@ class LoadBalancers:
     session: AnySession
     read_features: Callable[[Kube], Collection[str]]
     source_ranges: Sequence[str] = ()
+    extra_ports: Sequence[int] = ()
 
     def find_provider(self, cluster: Cluster, route: str) -> LoadBalancer:
         """Return the cluster's kind of load balancer. Raise UsageError if it has none for this route."""
@@ -45,6 +46,8 @@ class LoadBalancers:
         annotations = {**provider.annotations, **((provider.internal or {}) if route == INTERNAL else provider.public)}
         metadata = agents.create_metadata(ref.name, agent.owner, MANAGED) | {"annotations": annotations}
         spec = {"type": "LoadBalancer", "selector": dict(agent.labels), "ports": [{"port": responder.PORT}]}
+        if self.extra_ports:
+            spec["ports"] = [{"name": f"tcp-{port}", "port": port} for port in (responder.PORT, *self.extra_ports)]
         if provider.service_class:
             spec["loadBalancerClass"] = provider.service_class
         # A new schedule must not open a load balancer that an earlier one restricted.

@@ -26,6 +26,8 @@ class AgentSettings:
     via: str = AUTO
     image: str = ""
     source_ranges: Sequence[str] = ()
+    extra_ports: Sequence[int] = ()
+    """Ports that load balancers forward in addition to the agent's."""
 
     def __post_init__(self) -> None:
         if self.via not in ROUTES:

@@ -95,6 +95,30 @@ data:
             },
             "name": "agent",
             "type": "STATIC"
+          },
+          {
+            "connect_timeout": "1s",
+            "load_assignment": {
+              "cluster_name": "bandwidth",
+              "endpoints": [
+                {
+                  "lb_endpoints": [
+                    {
+                      "endpoint": {
+                        "address": {
+                          "socket_address": {
+                            "address": "127.0.0.1",
+                            "port_value": 9280
+                          }
+                        }
+                      }
+                    }
+                  ]
+                }
+              ]
+            },
+            "name": "bandwidth",
+            "type": "STATIC"
           }
         ],
         "listeners": [
@@ -149,6 +173,20 @@ data:
                             ],
                             "name": "echo",
                             "routes": [
+                              {
+                                "match": {
+                                  "path": "/bandwidth"
+                                },
+                                "route": {
+                                  "cluster": "bandwidth",
+                                  "timeout": "0s",
+                                  "upgrade_configs": [
+                                    {
+                                      "upgrade_type": "websocket"
+                                    }
+                                  ]
+                                }
+                              },
                               {
                                 "match": {
                                   "path": "/recent"

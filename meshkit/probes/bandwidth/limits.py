@@ -1,0 +1,184 @@
+"""Decide what limits the rate of each test.
+
+A window and random loss limit each connection, so more connections reach more. A link limits their sum, and its queue
+delays other packets. A full link also drops packets, so retransmissions alone don't show that loss is the limit.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from meshkit.config.rates import format_rate
+from meshkit.probes.bandwidth.results import Limit, LimitKind, Measurement
+
+MIN_MEASURED_S = 0.5
+BUSY_SHARE = 0.85
+WINDOW_SHARE = 0.25
+"""With pacing, a sender waits for a window that limits it only part of the time."""
+
+GAIN = 1.25
+"""Several connections must reach this multiple of one connection's rate to count as faster."""
+
+LINEAR_SHARE = 0.6
+"""Connections with this share of a single connection's rate don't compete for a link."""
+
+MIN_QUEUE_S = 0.005
+QUEUE_SHARE = 0.25
+SEGMENT_BITS = 1448 * 8
+MATHIS_SHARE = 0.3
+"""Loss can explain a rate above this share of MSS / RTT * sqrt(1.5 / p) (Mathis et al., 1997)."""
+
+HEAVY_LOSS = 0.05
+"""From this share, timeouts keep the rate far below that formula."""
+
+MAX_IN_FLIGHT = 32 << 20
+"""The most bytes that a test leaves in the mesh. The official chart's gateways have 100 MiB of memory."""
+
+
+@dataclass(frozen=True)
+class _Case:
+    """A test, and the tests of its direction with one and with several connections, if both are usable."""
+
+    test: Measurement
+    single: Measurement | None
+    several: Measurement | None
+    is_mesh: bool
+
+    @property
+    def rate(self) -> float:
+        return self.test.bits_per_second or 0.0
+
+    @property
+    def rtt_s(self) -> float:
+        return self.test.idle.median_s or 0.0
+
+    @property
+    def gain(self) -> float | None:
+        """Return how many times faster several connections are than one, or None if that is unknown."""
+        if self.single and self.several and self.single.bits_per_second:
+            gain = (self.several.bits_per_second or 0.0) / self.single.bits_per_second
+            return None if gain < GAIN and _find_cpu(self.several) else gain
+        return None
+
+    @property
+    def is_per_connection(self) -> bool:
+        """Return whether the comparison shows that each connection of this test has its own limit."""
+        return self.gain is not None and self.gain >= max(GAIN, LINEAR_SHARE * self.test.connections)
+
+    @property
+    def queue_s(self) -> float:
+        """Return how much the load delays other packets, or 0 if that could be noise."""
+        added_s = (self.test.loaded.median_s or 0.0) - self.rtt_s
+        return added_s if added_s > max(MIN_QUEUE_S, QUEUE_SHARE * self.rtt_s) else 0.0
+
+    @property
+    def comparison(self) -> str:
+        """Return the comparison as text, or an empty string."""
+        if self.gain is None or not self.several:
+            return ""
+        return f"{self.several.connections} connections reach {self.gain:.1f} times the rate of one"
+
+
+def add_limits(tests: Sequence[Measurement], *, is_mesh: bool) -> tuple[Measurement, ...]:
+    """Return the tests of one direction with their limits."""
+    usable = [each for each in tests if not _is_too_short(each)]
+    single = next((each for each in usable if each.connections == 1), None)
+    several = next((each for each in usable if each.connections > 1), None)
+    return tuple(replace(each, limit=_find_limit(_Case(each, single, several, is_mesh))) for each in tests)
+
+
+def _find_limit(case: _Case) -> Limit:
+    if limit := _find_cap(case) or _find_cpu(case.test):
+        return limit
+    # A single connection that fills a queue of its own link leaves nothing for further ones.
+    has_full_queue = case.queue_s > 0 and not (case.test.connections == 1 and case.is_per_connection)
+    if has_full_queue:
+        return _describe_shared(case)
+    if limit := _find_window(case):
+        return limit
+    if case.gain is not None and not case.is_per_connection:
+        return _describe_shared(case)
+    return _find_loss(case) or _describe_rest(case)
+
+
+def _is_too_short(test: Measurement) -> bool:
+    return test.bits_per_second is None or (test.is_capped and test.measured_s < MIN_MEASURED_S)
+
+
+def _find_cap(case: _Case) -> Limit | None:
+    if _is_too_short(case.test):
+        return Limit("cap", "the test reached its cap on bytes before the rate was steady: raise --max-bytes")
+    if case.is_mesh and case.rate / 8 * case.rtt_s > MAX_IN_FLIGHT / 2:
+        text = f"meshkit keeps at most {MAX_IN_FLIGHT >> 20} MiB in flight to protect the gateways' memory"
+        return Limit("cap", text, is_inferred=True)
+    return None
+
+
+def _find_cpu(test: Measurement) -> Limit | None:
+    evidence = test.evidence
+    programs: list[tuple[float, LimitKind, str]] = [
+        (evidence.sender_busy, "sender_cpu", f"the sender in {test.source}"),
+        (evidence.receiver_busy, "receiver_cpu", f"the receiver in {test.destination}"),
+    ]
+    programs += [(share, "proxy_cpu", name) for name, share in evidence.proxies_busy.items()]
+    share, kind, name = max(programs)
+    if share < BUSY_SHARE:
+        return None
+    return Limit(kind, f"{name} ran or waited for a CPU {min(share, 1):.0%} of the time")
+
+
+def _find_window(case: _Case) -> Limit | None:
+    evidence = case.test.evidence
+    share, name = max(
+        (evidence.receive_window_limited or 0.0, f"the receive window (net.ipv4.tcp_rmem in {case.test.destination})"),
+        (evidence.send_buffer_limited or 0.0, f"the send buffer (net.ipv4.tcp_wmem in {case.test.source})"),
+    )
+    if share < WINDOW_SHARE:
+        return None
+    return Limit("window", _join(f"{name} was full {share:.0%} of the time", _describe_flight(case), case.comparison))
+
+
+def _find_loss(case: _Case) -> Limit | None:
+    share = case.test.evidence.retransmitted
+    if not share or not case.rtt_s:
+        return None
+    possible = SEGMENT_BITS / case.rtt_s * math.sqrt(1.5 / share)
+    if share < HEAVY_LOSS and case.rate / case.test.connections < MATHIS_SHARE * possible:
+        return None
+    reason = _join(_describe_loss(case), case.comparison)
+    # A link that drops instead of queuing looks the same, unless further connections reach more.
+    return Limit("loss", reason, is_inferred=not case.is_per_connection)
+
+
+def _describe_shared(case: _Case) -> Limit:
+    queue = f"the load adds {case.queue_s * 1e3:.0f} ms of latency" if case.queue_s else ""
+    reason = _join(case.comparison, queue)
+    if case.test.evidence.has_unread_proxies:
+        return Limit("unknown", f"the link or a proxy's CPU: {reason}")
+    has_no_gain = case.gain is not None and case.gain < GAIN
+    return Limit("link", reason, is_inferred=not (queue or has_no_gain))
+
+
+def _describe_rest(case: _Case) -> Limit:
+    """Return the limit of a test without a direct sign."""
+    if not case.is_per_connection:
+        return Limit("unknown", f"no counter explains {format_rate(case.rate)}, and there is no test to compare with")
+    if case.test.evidence.retransmitted is None:
+        return Limit("unknown", f"a window or loss: {case.comparison}, and a proxy hides the retransmissions")
+    return Limit("window", _join(case.comparison, _describe_flight(case), _describe_loss(case)), is_inferred=True)
+
+
+def _describe_flight(case: _Case) -> str:
+    size = case.rate / case.test.connections / 8 * case.rtt_s
+    return f"a connection has {size / 1e3:,.0f} kB in flight"
+
+
+def _describe_loss(case: _Case) -> str:
+    sender = f"the mesh gateways of {case.test.source}" if case.is_mesh else "the sender"
+    return f"{sender} retransmitted {case.test.evidence.retransmitted:.2%} of the segments"
+
+
+def _join(*parts: str) -> str:
+    return "; ".join(filter(None, parts))
