@@ -44,6 +44,13 @@ PAGES = {
             "--image-registry"
         ),
     ),
+    "node_unreachable": (
+        "a change needs pods on a node that doesn't respond; the error names the node, its zone and the pods",
+        (
+            "start the node, then run the command again. If the node is gone for good, delete it, so that Kubernetes "
+            "replaces its pods: kubectl --context CONTEXT delete node NODE"
+        ),
+    ),
     "gate_failed": (
         "a new release had more errors or slower responses than the old one, or too few requests; it was rolled back",
         "correct the release, or change rollout.gate in app.yaml. For a Service without traffic, use no steps",

@@ -11,7 +11,7 @@ from meshkit.api.results import Result
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.expose import proxy_config, proxy_objects, verification
-from meshkit.federation import lock, runner, shared_state
+from meshkit.federation import lock, node_loss, runner, shared_state
 from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults
@@ -91,7 +91,7 @@ def _run(context: Context, shared: bytes | None) -> Result:
         # The lease is in the primary's cluster. These steps don't need it, because two runs can't conflict in them.
         with lock.held(context, with_lease=False) as locked:
             runner.run(locked, [step for step in STEPS if step.is_independent])
-    with lock.held(context) as locked, leftovers.report_installation(context):
+    with lock.held(context) as held, leftovers.report_installation(context), node_loss.watch(held) as locked:
         results = runner.run(locked, exposing.add_step(locked, STEPS))
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))

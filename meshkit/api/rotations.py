@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from meshkit.api.results import IncompleteError, Result
 from meshkit.errors import UsageError
 from meshkit.expose import credentials
-from meshkit.federation import lock, runner
+from meshkit.federation import lock, node_loss, runner
 from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
 from meshkit.federation.removal import teardown
@@ -43,8 +43,8 @@ def rotate(  # noqa: PLR0913 - the options of the command
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")
     # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
     with lock.held(context, with_lease=not if_due or teardown.has_primary(context, ())) as locked:
-        with catalog.report_unfinished(locked, names):
-            result = Result(context.federation, runner.run(locked, steps))
+        with catalog.report_unfinished(locked, names), node_loss.watch(locked) as watched:
+            result = Result(context.federation, runner.run(watched, steps))
         problem = catalog.find_problem(locked, names)
     if problem:
         raise IncompleteError("the rotation has ended, but the federation is unhealthy", (problem,), result)

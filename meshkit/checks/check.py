@@ -19,11 +19,15 @@ Needs = Literal["nothing", "cluster", "consul"]
 
 @dataclass(frozen=True)
 class Violation:
-    """A reason why a check fails. ``datacenter`` and ``service`` are for the command in the hint, and may be empty."""
+    """A reason why a check fails. ``datacenter`` and ``service`` are for the command in the hint, and may be empty.
+
+    The first violation's ``hint`` replaces the check's hint.
+    """
 
     datacenter: str
     text: str
     service: str = ""
+    hint: str = ""
 
 
 @dataclass(frozen=True)
@@ -53,7 +57,7 @@ def _run_check(state: FederationState, check: Check) -> CheckResult:
     violations = tuple(check.find_violations(state))
     if violations:
         detail = "; ".join(violation.text for violation in violations)
-        hint = fill_hint(check.hint, violations, state)
+        hint = fill_hint(violations[0].hint or check.hint, violations, state)
         return CheckResult(
             check.category, check=check.fact, verdict=check.on_failure, detail=detail, hint=hint, code=check.code
         )

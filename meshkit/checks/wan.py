@@ -15,7 +15,8 @@ ALLOW_GATEWAYS = (
 
 
 def _list_members(state: FederationState) -> set[str]:
-    return {f"{server.name}.{dc.name}" for dc in state.datacenters for server in dc.servers}
+    """Return the servers that must be alive. Another check reports those on lost nodes."""
+    return {f"{server.name}.{dc.name}" for dc in state.datacenters for server in dc.servers if not server.is_lost}
 
 
 def find_missing_members(state: FederationState) -> dict[str, list[str]]:

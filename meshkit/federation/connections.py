@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Any, Self, cast
 
 from meshkit.backends import name_resolution
 from meshkit.backends.base.consul import Consul
-from meshkit.backends.base.kube import Kube
+from meshkit.backends.base.kube import Kube, Manifest
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.consul import ConsulClient
 from meshkit.consul.names import HTTPS_PORT, SERVER_SELECTOR
@@ -19,10 +20,15 @@ from meshkit.errors import UnreachableError
 from meshkit.events import Observer, ignore
 from meshkit.federation import consul_access
 from meshkit.federation.context import Context
+from meshkit.federation.pod_rules import is_mesh_pod
+from meshkit.federation.server_choice import Servers
 from meshkit.federation.state.state_directory import State
 from meshkit.fleet import clients
-from meshkit.fleet.lazy_values import Once
-from meshkit.kubernetes import is_ready
+from meshkit.fleet.deletion_guard import GuardedKubes, unwrap
+from meshkit.fleet.lazy_values import LazyMapping, Once
+from meshkit.fleet.lost_pods import NodeStates
+from meshkit.kubernetes import get_value
+from meshkit.model.deletions import Approvals
 from meshkit.model.federation import Datacenter, Federation
 
 
@@ -56,7 +62,11 @@ class _ConsulConnections:
         self._datacenters = {dc.name: dc for dc in federation.datacenters}
         self._federation = federation
         self._state = state
-        self._kube = kube
+        self._clock = SystemClock()
+        self._nodes = NodeStates(self._clock, is_mesh_pod)
+        self._kube = GuardedKubes(
+            LazyMapping(kube, lambda name: self._nodes.wrap(name, unwrap(kube[name]))), Approvals()
+        )
         self._stack = stack
         self._read_remote = Once(lambda: consul_access.read_credentials(state, federation, kube))
         self._open = Once(lambda name, _: self.open(name))
@@ -71,7 +81,8 @@ class _ConsulConnections:
             helm=clients.open_helms(self._federation.datacenters),
             consul=self.get,
             server=self.get_server,
-            clock=SystemClock(),
+            clock=self._clock,
+            nodes=self._nodes,
             observe=observe,
             timeout_s=timeout_s,
             resolve=name_resolution.resolve,
@@ -88,24 +99,24 @@ class _ConsulConnections:
     def open(self, name: str, stack: ExitStack | None = None) -> Consul:
         """Return a client for a datacenter. Raise UnreachableError if none of its servers has a leader.
 
-        Also try pods that are not ready, because the kubelet reports readiness with a delay. The connection closes with
-        ``stack`` (default: when the command ends).
+        The connection closes with ``stack`` (default: when the command ends).
         """
         dc = self._datacenters[name]
-        pods = self._kube[name].list("Pod", dc.namespace, selector=SERVER_SELECTOR)
-        running = [pod for pod in pods if pod.get("status", {}).get("phase") == "Running"]
-        for pod in sorted(running, key=lambda pod: (not is_ready(pod), pod["metadata"]["name"])):
-            self._read_credentials()  # raise its error instead of trying the next server
-            with ExitStack() as attempt:
-                try:
-                    client = self._connect(dc, str(pod["metadata"]["name"]), attempt)
-                    led = bool(client.leader())
-                except UnreachableError:
-                    continue  # try the next server
-                if led:
-                    (stack or self._stack).push(attempt.pop_all())
-                    return client
-        raise UnreachableError("no reachable Consul server has a leader yet", scope=name)
+
+        def list_pods() -> Sequence[Manifest]:
+            pods = self._kube[name].list("Pod", dc.namespace, selector=SERVER_SELECTOR)
+            if any(get_value(pod, "status.phase") == "Running" for pod in pods):
+                self._read_credentials()  # raise its error instead of trying the next server
+            return pods
+
+        return Servers(
+            name,
+            clock=self._clock,
+            stack=stack or self._stack,
+            list_pods=list_pods,
+            connect=partial(self._connect, dc),
+            doubt_nodes=partial(self._nodes.doubt, name),
+        ).open()
 
     def _read_credentials(self) -> consul_access.Credentials:
         return consul_access.find_credentials(self._state) or self._read_remote()

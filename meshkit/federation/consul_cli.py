@@ -18,6 +18,7 @@ from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.federation.consul_access import read_credentials
 from meshkit.federation.context import Context
 from meshkit.federation.install.server_reload import SERVER_CONTAINER
+from meshkit.fleet.lost_pods import get_lost_node
 from meshkit.kubernetes import is_ready, kubectl
 from meshkit.model.federation import Datacenter
 
@@ -60,7 +61,7 @@ def find_server(context: Context, datacenter: Datacenter, name: str = "") -> str
     if name and names and name not in names:
         raise UsageError(f"found no server pod {name}", hint=f"use one of: {', '.join(names)}", scope=datacenter.name)
     running = sorted(
-        (not is_ready(pod), str(pod["metadata"]["name"]))
+        (bool(get_lost_node(pod)), not is_ready(pod), str(pod["metadata"]["name"]))
         for pod in pods
         if pod.get("status", {}).get("phase") == "Running" and name in ("", pod["metadata"]["name"])
     )
@@ -68,7 +69,7 @@ def find_server(context: Context, datacenter: Datacenter, name: str = "") -> str
         command = f"{kubectl(datacenter.context, datacenter.namespace)} describe statefulsets,pods -l {SERVER_SELECTOR}"
         text = f"pod {name} is not running" if name else "no Consul server is running"
         raise UnreachableError(text, hint=f"look for the cause: {command}", scope=datacenter.name)
-    return running[0][1]
+    return running[0][-1]
 
 
 @dataclass(frozen=True)

@@ -8,10 +8,12 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from meshkit.backends.base.consul import Consul
+from meshkit.backends.clock import SystemClock
 from meshkit.consul.names import CONSUL_OBJECTS
 from meshkit.errors import UsageError
-from meshkit.federation.pod_rules import CONSUL_PODS
+from meshkit.federation.pod_rules import CONSUL_PODS, is_mesh_pod
 from meshkit.federation.state.state_directory import State
+from meshkit.fleet.lost_pods import NodeStates
 from meshkit.fleet.pod_problems import PodRules
 from meshkit.fleet.session import Session
 from meshkit.model.federation import Datacenter, Federation
@@ -35,6 +37,8 @@ class Context(Session[Datacenter]):
     clusters: tuple[Datacenter, ...] = field(init=False)
     leader: str = field(init=False)
     pod_rules: PodRules = CONSUL_PODS
+    nodes: NodeStates = field(default_factory=lambda: NodeStates(SystemClock(), is_mesh_pod), compare=False)
+    """What the Kubernetes clients know about lost nodes."""
     empty: set[str] = field(default_factory=set, compare=False)
     """The datacenters that this run has installed with new volumes, and that can't have replicated any data yet."""
     acquire_lease: Callable[[], None] = field(default=lambda: None, compare=False)

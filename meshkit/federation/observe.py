@@ -15,12 +15,13 @@ from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.consul import acl, config_entries, failover, gateway, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
-from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, SERVER_CERT, SERVER_SELECTOR
+from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import Call, call_all
-from meshkit.kubernetes import get_latest_start, is_ready, secret_text
+from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes, was_ready
+from meshkit.kubernetes import get_labels, get_latest_start, is_ready, secret_text
 from meshkit.model.federation import (
     CertificateState,
     ConsulState,
@@ -103,7 +104,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
     kube = context.kube[dc.name]
     now = context.clock.now()
     time = kube.clock()
-    pods = kube.list("Pod", dc.namespace, selector=SERVER_SELECTOR)
+    pods = kube.list("Pod", dc.namespace, selector=MESH_SELECTOR)
     return DatacenterState(
         dc.name,
         dc.context,
@@ -112,28 +113,39 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         version=kube.version(),
         platform=dc.platform,
         skew_s=(time - now).total_seconds(),
-        servers=_create_servers(pods),
-        gateway=_read_gateway(context, kube, dc),
+        servers=_create_servers(_select(pods, "server")),
+        gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
+        lost_nodes=list_lost_nodes(pods),
         certificates=tuple(_read_certificates(kube, dc, time)),
     )
+
+
+def _select(pods: Sequence[Manifest], component: str) -> list[Manifest]:
+    return [pod for pod in pods if {"app": "consul", "component": component}.items() <= get_labels(pod).items()]
 
 
 def _create_servers(pods: Sequence[Manifest]) -> tuple[ServerState, ...]:
     by_name = {pod["metadata"]["name"]: pod for pod in pods}
     return tuple(
-        ServerState(name, pod.get("status", {}).get("podIP", ""), is_ready(pod), get_latest_start(pod))
+        ServerState(
+            name,
+            address=pod.get("status", {}).get("podIP", ""),
+            healthy=is_ready(pod),
+            started_at=get_latest_start(pod),
+            is_lost=get_lost_node(pod) is not None,
+        )
         for name, pod in sorted(by_name.items())
     )
 
 
-def _read_gateway(context: Context, kube: Kube, dc: Datacenter) -> GatewayState:
+def _read_gateway(context: Context, kube: Kube, dc: Datacenter, pods: Sequence[Manifest]) -> GatewayState:
     service = kube.get(Ref("Service", GATEWAY_SERVICE, dc.namespace))
     deployment = kube.get(Ref("Deployment", GATEWAY, dc.namespace)) or {"spec": {}, "status": {}}
     address = gateway.address(dc, service)
     return GatewayState(
         address,
         port=dc.gateway_port,
-        ready=deployment.get("status", {}).get("readyReplicas", 0),
+        ready=max(0, deployment.get("status", {}).get("readyReplicas", 0) - sum(map(was_ready, pods))),
         desired=deployment["spec"].get("replicas", 0),
         resolved=context.resolve(address) if gateway.is_hostname(address) else (address,) if address else (),
         exposed_at=internal_gateway.find_public_address(service, context.resolve) if dc.gateway_internal else "",
@@ -191,13 +203,14 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
 def find_link_problem(source: DatacenterState, target: DatacenterState) -> str:
     """Return why the source's Consul servers don't reach all Consul servers of the target, or an empty string.
 
-    Check catalog queries too, because gossip reports a broken connection only after half a minute.
+    Check catalog queries too, because gossip reports a broken connection only after half a minute. Ignore servers on
+    lost nodes while the target has other servers, because the link isn't at fault.
     """
     if source.consul is None or target.error:
         return source.error or source.consul_error or target.error
     if not target.servers:
         return f"{target.name} has no Consul server"
-    for server in target.servers:
+    for server in [each for each in target.servers if not each.is_lost] or target.servers:
         status = source.consul.wan.get(f"{server.name}.{target.name}")
         if status != "alive":
             return f"{server.name} is marked as {status}" if status else f"{server.name} is not in the WAN pool"

@@ -5,7 +5,17 @@ from __future__ import annotations
 from meshkit.backends.base.kube import Manifest
 from meshkit.consul.names import INJECTOR
 from meshkit.fleet.pod_problems import PodRules
-from meshkit.probes.control.agent_names import AGENT_CONTAINER
+from meshkit.kubernetes import get_labels
+from meshkit.model.exposure import PROXY_LABELS
+from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_RELEASE
+
+PROXY_SELECTOR = ",".join(f"{key}={value}" for key, value in PROXY_LABELS.items())
+MESH_PODS = (
+    *({"app": "consul", "component": name} for name in ("server", "mesh-gateway", "connect-injector")),
+    {"app": "mesh-probe", "release": PROBE_RELEASE},
+    PROXY_LABELS,
+)
+"""The labels of the pods that commands connect to or wait for."""
 
 MEMORY_VALUES = {
     ("server", "consul"): "values.server",
@@ -47,3 +57,8 @@ class ConsulPodRules(PodRules):
 
 
 CONSUL_PODS = ConsulPodRules()
+
+
+def is_mesh_pod(pod: Manifest) -> bool:
+    """Return whether a pod is a Consul server, a mesh gateway, an injector, a mesh probe or a proxy of an exposure."""
+    return any(labels.items() <= get_labels(pod).items() for labels in MESH_PODS)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from meshkit.backends.base.kube import Kube, Manifest
 from meshkit.fleet.cluster import Cluster
+from meshkit.fleet.lost_pods import get_lost_node, is_needed
 from meshkit.kubernetes import get_condition, is_ready, kubectl
 from meshkit.redaction.messages import shorten
 
@@ -95,6 +96,9 @@ PLAIN_PODS = PodRules()
 def find_problem(kube: Kube, cluster: Cluster, pod: Manifest, rules: PodRules) -> PodProblem | None:
     """Return the reason why a pod is not ready, if Kubernetes reports one."""
     phase = (pod.get("status") or {}).get("phase")
+    if (node := get_lost_node(pod)) and is_needed(pod):
+        hint = f"check the node: {kubectl(cluster.context)} describe node {node.name}"
+        return PodProblem(f"pod {pod['metadata']['name']}: {node} doesn't respond", hint)
     if is_ready(pod) or pod["metadata"].get("deletionTimestamp") or phase == "Succeeded":
         return None
     if phase == "Failed" and rules.is_replaced(pod):

@@ -27,6 +27,8 @@ MAX_POLL_S = 2.0
 POLL_SHARE = 0.05
 """Pause as a share of the time already waited. Long waits would otherwise send thousands of requests."""
 
+SLOW_WAIT_S = 10.0
+
 T = TypeVar("T")
 C = TypeVar("C", bound=Cluster)
 
@@ -59,6 +61,8 @@ class Session(Generic[C]):
     """How many of the other clusters a rollout changes at the same time."""
     watched: Mapping[str, str] = field(default_factory=dict)
     """Label selectors by cluster. Each wait watches these pods instead of its own."""
+    interrupt: Callable[[], None] = field(default=lambda: None, compare=False)
+    """Raise MeshkitError if waiting can't help. Each wait calls it after it has lasted for SLOW_WAIT_S."""
 
     def __post_init__(self) -> None:
         kube = unwrap(self.kube)
@@ -123,6 +127,8 @@ class Session(Generic[C]):
                 return
             reason = next(filter(None, [watcher.find_problem() for watcher in watchers]), reason)
             waited_s = self.clock.monotonic() - begin
+            if waited_s >= SLOW_WAIT_S:
+                self.interrupt()
             if waited_s >= limit:
                 detail = "\n".join(filter(None, (watcher.describe() for watcher in watchers)))
                 hint = hint or next((watcher.hint for watcher in watchers), "")

@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from meshkit.model.exposure import ExposeRequest, Exposure, Place, ProxySettings
+from meshkit.model.nodes import Crowding, LostNode
 
 DEFAULT_NAMESPACE = "consul"
 DEFAULT_FEDERATION = "mesh"
@@ -150,6 +151,8 @@ class ServerState:
     address: str
     healthy: bool
     started_at: datetime | None = None
+    is_lost: bool = False
+    """Whether the server's node doesn't respond."""
 
 
 @dataclass(frozen=True)
@@ -251,6 +254,9 @@ class DatacenterState:
     error: str = ""
     consul_error: str = ""
     programs: tuple[ProgramState, ...] = ()
+    lost_nodes: tuple[LostNode, ...] = ()
+    crowding: tuple[Crowding, ...] | None = None
+    """The replicas that are not spread, or None if the cluster's nodes were not listed."""
 
 
 @dataclass(frozen=True)
@@ -284,7 +290,8 @@ class FederationState:
 def _is_healthy(dc: DatacenterState) -> bool:
     servers = bool(dc.servers) and all(s.healthy for s in dc.servers)
     gateways = dc.gateway.desired > 0 and dc.gateway.ready == dc.gateway.desired
-    return not dc.error and dc.consul is not None and bool(dc.consul.leader) and servers and gateways
+    has_leader = dc.consul is not None and bool(dc.consul.leader)
+    return not dc.error and not dc.lost_nodes and has_leader and servers and gateways
 
 
 Verdict = Literal["pass", "warn", "fail", "skip"]

@@ -8,6 +8,7 @@ from typing import Any
 import meshkit
 from meshkit.consul.names import SERVER_CERT
 from meshkit.model.federation import CertificateState, DatacenterState, FederationState, ProgramState, host_port
+from meshkit.model.nodes import LostNode, describe_lost
 from meshkit.report.formatting import NOTHING, Table, format_time
 
 COLUMNS = (
@@ -56,6 +57,8 @@ def as_tables(seen: FederationState) -> Iterator[Table]:
 def remarks(seen: FederationState) -> Iterator[str]:
     """Yield lines with errors, differences from the desired state, and a summary."""
     for dc in seen.datacenters:
+        if dc.lost_nodes:
+            yield f"! {dc.name}: {describe_lost(dc.lost_nodes)}"
         for problem in filter(None, (dc.error, dc.consul_error)):
             yield f"! {problem}"
         for difference in dc.drift:
@@ -140,8 +143,13 @@ def _datacenter(dc: DatacenterState) -> dict[str, Any]:
         "certificates": [_certificate(certificate) for certificate in dc.certificates],
         "drift": list(dc.drift),
         "programs": [_program(program) for program in dc.programs],
+        "lost_nodes": [_lost_node(node) for node in dc.lost_nodes],
         "error": dc.error or dc.consul_error,
     }
+
+
+def _lost_node(node: LostNode) -> dict[str, Any]:
+    return {"name": node.name, "zone": node.zone, "not_ready": node.is_reported, "pods": list(node.pods)}
 
 
 def _certificate(certificate: CertificateState) -> dict[str, str]:

@@ -11,9 +11,10 @@ from functools import partial
 from typing import Any
 
 from meshkit.checks import check
-from meshkit.checks.catalog import ALL_CHECKS
+from meshkit.checks.catalog import select_checks
 from meshkit.checks.gateways import LIMITS
 from meshkit.consul.names import probe_service
+from meshkit.federation import placement
 from meshkit.federation.context import Context
 from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import observe
@@ -70,7 +71,8 @@ def examine(context: Context, state: FederationState | None = None) -> DoctorRep
 def run_checks(context: Context, state: FederationState) -> tuple[CheckResult, ...]:
     """Return the results of ``meshkit check``. Include the checks of exposures only if the federation has any."""
     more = examine_exposures(context, deep=False).run_checks() if context.federation.exposures else ()
-    return (*check.run(state, ALL_CHECKS), gateway_limits.run(context, state), *more)
+    state = placement.add(context, state, with_crowding=True)
+    return (*check.run(state, select_checks(state)), gateway_limits.run(context, state), *more)
 
 
 def create_route(source: Datacenter, destination: Datacenter) -> ServicePath:
@@ -83,6 +85,7 @@ def _trace(context: Context, route: ServicePath) -> Diagnosis:
 
 
 def _check_state(context: Context, state: FederationState | None) -> tuple[Checked, ...]:
-    state = state or observe(context, create_finder(context))
-    results = (*check.run(state, ALL_CHECKS), gateway_limits.run(context, state))
-    return tuple(Checked(result, made.codes) for made, result in zip((*ALL_CHECKS, LIMITS), results, strict=True))
+    state = placement.add(context, state or observe(context, create_finder(context)), with_crowding=True)
+    checks = select_checks(state)
+    results = (*check.run(state, checks), gateway_limits.run(context, state))
+    return tuple(Checked(result, made.codes) for made, result in zip((*checks, LIMITS), results, strict=True))

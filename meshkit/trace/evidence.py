@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from meshkit.errors import MeshkitError
+from meshkit.model.nodes import LostNode
 
 # The lowest HTTP status of client errors and of server errors.
 CLIENT_ERROR = 400
@@ -43,3 +44,4 @@ class Pod:
     not_ready_reasons: tuple[str, ...] = ()
     containers: tuple[str, ...] = ()
     listening: frozenset[tuple[str, int]] | None = None
+    lost_node: LostNode | None = None

@@ -20,6 +20,7 @@ from meshkit.model.federation import (
     ServerState,
     ServiceFailover,
 )
+from meshkit.model.nodes import Crowding, LostNode
 from meshkit.trace.mesh.causes import MESH_CAUSES
 
 CHECKS = {c.code: c for c in ALL_CHECKS}
@@ -75,6 +76,21 @@ BROKEN = {
         lambda s: with_eks(s, drift=("secret x: missing",)),
         "warn",
         "eks: secret x: missing",
+    ),
+    "node_not_responding": (
+        lambda s: with_eks(s, lost_nodes=(LostNode("eks-2", "b", pods=("consul-server-1",)),)),
+        "fail",
+        "eks: node eks-2 in zone b doesn't respond (pods: consul-server-1)",
+    ),
+    "servers_not_spread": (
+        lambda s: with_eks(s, crowding=(Crowding("servers", "consul", 3, "zone", "b"),)),
+        "warn",
+        "eks: all 3 Consul servers run in zone b",
+    ),
+    "replicas_not_spread": (
+        lambda s: with_eks(s, crowding=(Crowding("proxies", "shop", 2, "node", "eks-2", "meshkit-proxy-1"),)),
+        "warn",
+        "eks: all 2 proxies in namespace shop run on node eks-2",
     ),
     "certificate_missing": (
         lambda s: with_eks(s, certificates=s.datacenters[1].certificates[:1]),
@@ -331,4 +347,5 @@ def test_codes_of_related_causes_exist() -> None:
 
 def test_convergence_is_part_of_all_checks() -> None:
     assert [c for c in ALL_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
-    assert {c.category for c in ALL_CHECKS} - {c.category for c in CONVERGENCE} == {"clusters", "trust", "failover"}
+    others = {c.category for c in ALL_CHECKS} - {c.category for c in CONVERGENCE}
+    assert others == {"clusters", "nodes", "trust", "failover"}

@@ -25,7 +25,9 @@ from fakes.wan import FakeWan
 from meshkit.events import Event
 from meshkit.federation import shared_state
 from meshkit.federation.context import Context
+from meshkit.federation.pod_rules import is_mesh_pod
 from meshkit.federation.state.state_directory import State
+from meshkit.fleet.lost_pods import NodeStates
 from meshkit.model.federation import Datacenter, Federation
 
 NAMES = ("aks", "eks")
@@ -109,10 +111,12 @@ class FakeFederation:
         """Return the context of one run. A ``killer`` counts the writes of all backends and of the state directory."""
         watch = killer.wrap if killer else _untouched
         state = state or (self.state if killer is None else _mortal(self.state, killer))
+        nodes = NodeStates(self.clock, is_mesh_pod)
         return Context(
             federation=self.federation,
             state=state,
-            kube={dc.name: watch(self.clusters[dc.name]) for dc in self.federation.datacenters},
+            kube={dc.name: nodes.wrap(dc.name, watch(self.clusters[dc.name])) for dc in self.federation.datacenters},
+            nodes=nodes,
             helm=lambda name: watch(self.wan.helms[name]),
             consul=lambda name: watch(FakeConsul(self.wan, name, _get_management_token(state))),
             server=lambda name, pod: watch(FakeConsul(self.wan, name, _get_management_token(state), pod)),

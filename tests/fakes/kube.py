@@ -19,6 +19,7 @@ from fakes.clock import FakeClock
 from fakes.definitions import DEFINITION, Kinds
 from fakes.faults import Faults
 from fakes.loopback import FileContent, Loopback
+from fakes.nodes import Nodes
 from fakes.objects import copied
 from fakes.workloads import Rollout
 from meshkit.backends.base.kube import Execution, Manifest, Permission, Ref, Reply
@@ -86,6 +87,7 @@ class FakeCluster:
         self.proxies: Any = None
         self.balancer = Balancer(self)
         self.captures = Captures()
+        self.nodes = Nodes(self, self._time)
         self.loopback = Loopback(context)
         self.admission: Admission | None = None
         self.validators: list[Callable[[Manifest], None]] = []
@@ -278,6 +280,7 @@ class FakeCluster:
         self.faults.check("get", "pods/log")
         if self.find(Ref("Pod", pod, namespace)) is None:
             return ""
+        self.nodes.require(pod, namespace)
         return "".join(self.pod_logs.get((pod, container), "").splitlines(keepends=True)[-lines:])
 
     def history(self, pod: str, namespace: str, container: str, since_s: float, *, previous: bool = False) -> str:
@@ -419,6 +422,7 @@ class FakeCluster:
                 self._remove(pod)
         for name in names:
             pod = workloads.pod(manifest, name, reason, rollout.changes)
+            self.nodes.place(pod, manifest)
             self._store(_key(pod), pod)
 
     def _require_namespace(self, key: Key) -> None:
@@ -444,6 +448,7 @@ class FakeCluster:
     def _require_pod(self, pod: str, namespace: str) -> None:
         if self.find(Ref("Pod", pod, namespace)) is None:
             raise NotFoundError(f'{self._context}: pods "{pod}" not found')
+        self.nodes.require(pod, namespace)
 
     def _containers(self, pod: str, namespace: str, part: str) -> Sequence[Manifest]:
         found = self.find(Ref("Pod", pod, namespace)) or {}

@@ -14,7 +14,7 @@ from meshkit.consul import gateway, values
 from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.federation import manifests
+from meshkit.federation import manifests, node_loss
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts, hooks
 from meshkit.model.changes import Change
@@ -88,6 +88,8 @@ def start_install(context: Context, task: str, datacenter: Datacenter, wanted: R
 
     With GitOps, wait for the release's objects instead.
     """
+    if wanted.name == CONSUL_RELEASE and not context.federation.gitops:
+        require_servers(context, datacenter, wanted)
     if _is_from_gitops(context, wanted):
         pending = _find_missing_objects(context, datacenter, wanted)
         context.wait(task, datacenter.name, pending, hint=HINT)
@@ -95,6 +97,15 @@ def start_install(context: Context, task: str, datacenter: Datacenter, wanted: R
         helm_releases.install(context, task, datacenter, wanted)
     elif helm_releases.find_change(context, datacenter, wanted):
         hooks.start_install(context, task, datacenter, wanted)
+
+
+def require_servers(context: Context, datacenter: Datacenter, wanted: ReleaseSpec) -> None:
+    """Raise NodeLostError if Consul's release must change while a server is on a lost node."""
+    try:
+        node_loss.require_servers(context, datacenter, f"update Helm release {wanted.name}")
+    except node_loss.NodeLostError:
+        if helm_releases.find_change(context, datacenter, wanted):
+            raise
 
 
 def _is_from_gitops(context: Context, wanted: ReleaseSpec) -> bool:

@@ -13,7 +13,8 @@ from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import names
 from meshkit.errors import ForbiddenError, UnreachableError
 from meshkit.federation.context import Context
-from meshkit.kubernetes import is_ready, secret_text
+from meshkit.fleet.lost_pods import get_lost_node
+from meshkit.kubernetes import get_name, is_ready, secret_text
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect
 
@@ -30,16 +31,21 @@ TIMEOUT_S = 180.0
 
 
 def reload_servers(context: Context, task: str, datacenter: Datacenter) -> None:
-    """Make all servers use the certificate and key in their datacenter's Secret, and wait until they do."""
+    """Make all servers use the certificate and key in their datacenter's Secret, and wait until they do.
+
+    Servers on lost nodes come last, so that the certificates of the other servers don't expire during a long outage.
+    """
     kube = context.kube[datacenter.name]
     namespace = datacenter.namespace
     for pod in _list_servers(context, datacenter):
         # A server that is starting can have received the old certificate, and would keep it.
-        if not any(_are_containers_running(pod)) and not pod["metadata"].get("deletionTimestamp"):
+        is_starting = not any(_are_containers_running(pod)) and not get_lost_node(pod)
+        if is_starting and not pod["metadata"].get("deletionTimestamp"):
             with contextlib.suppress(ForbiddenError):
                 kube.delete(Ref("Pod", pod["metadata"]["name"], namespace))
 
     def pending() -> str:
+        lost = _list_lost_servers(context, datacenter)
         outdated = find_outdated_servers(context, datacenter)
         _update_files(context, datacenter, outdated)
         if outdated and not _reload(context, datacenter, outdated):
@@ -47,7 +53,8 @@ def reload_servers(context: Context, task: str, datacenter: Datacenter) -> None:
             for pod in outdated:
                 if not is_ready(kube.get(Ref("Pod", pod, namespace)) or {}):
                     kube.delete(Ref("Pod", pod, namespace))
-        return f"{', '.join(outdated)} not using the new certificate yet" if outdated else ""
+        missing = outdated or lost
+        return f"{', '.join(missing)} not using the new certificate yet" if missing else ""
 
     context.wait(task, datacenter.name, pending, timeout_s=min(context.timeout_s, TIMEOUT_S))
 
@@ -95,13 +102,14 @@ def _reload(context: Context, datacenter: Datacenter, pods: Iterable[str]) -> in
 def find_outdated_servers(context: Context, datacenter: Datacenter) -> tuple[str, ...]:
     """Return the pods whose server does not use the certificate in the cluster's Secret.
 
-    Raise UnreachableError if a running server doesn't respond.
+    Skip servers on lost nodes. Raise UnreachableError if another running server doesn't respond.
     """
     secret = context.kube[datacenter.name].get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
     wanted = inspect.inspect(secret_text(secret, "tls.crt")).fingerprint
+    running = (pod for pod in _list_servers(context, datacenter) if _is_running(pod) and not get_lost_node(pod))
     return tuple(
         pod
-        for pod in list_running_servers(context, datacenter)
+        for pod in map(get_name, running)
         if inspect.inspect(context.server(datacenter.name, pod).certificate()).fingerprint != wanted
     )
 
@@ -109,6 +117,10 @@ def find_outdated_servers(context: Context, datacenter: Datacenter) -> tuple[str
 def list_running_servers(context: Context, datacenter: Datacenter) -> list[str]:
     """Return the running pods that mount the Secret with the certificate."""
     return [str(pod["metadata"]["name"]) for pod in _list_servers(context, datacenter) if _is_running(pod)]
+
+
+def _list_lost_servers(context: Context, datacenter: Datacenter) -> tuple[str, ...]:
+    return tuple(get_name(pod) for pod in _list_servers(context, datacenter) if get_lost_node(pod))
 
 
 def _list_servers(context: Context, datacenter: Datacenter) -> list[Manifest]:

@@ -10,6 +10,7 @@ from functools import partial
 from meshkit.backends.base.kube import Ref
 from meshkit.consul import names
 from meshkit.errors import ConflictError
+from meshkit.federation import node_loss
 from meshkit.federation.context import Context
 from meshkit.federation.install import gateway_replacement
 from meshkit.fleet import pods
@@ -87,6 +88,8 @@ def restart(context: Context, task: str, datacenter: Datacenter, workload: Workl
 
     Don't restart pods again for the same reason, so that an interrupted run can continue.
     """
+    if workload is SERVERS:
+        node_loss.require_servers(context, datacenter, "restart the Consul servers")
     if workload is GATEWAYS and gateway_replacement.can_replace(context, datacenter):
         gateway_replacement.replace_pods(context, task, datacenter, reason)
     else:

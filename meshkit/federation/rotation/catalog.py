@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from meshkit.errors import MeshkitError
-from meshkit.federation import runner
+from meshkit.federation import node_loss, runner
 from meshkit.federation.context import Context
 from meshkit.federation.rotation import ca, certificates, gossip_key, mesh_ca, tokens
 from meshkit.federation.rotation.replacement import limit_timeout, require_clusters
@@ -73,7 +73,8 @@ def find_problem(context: Context, names: Sequence[str]) -> MeshkitError | None:
     try:
         require_clusters(context)
         check_context = context if tokens.TASK in names else limit_timeout(context)
-        runner.run(check_context, [step for step in STEPS if step.name == verify.TASK])
+        with node_loss.watch(check_context) as watched:
+            runner.run(watched, [step for step in STEPS if step.name == verify.TASK])
     except MeshkitError as error:
         return error
     return None

@@ -159,6 +159,7 @@ def update_consul(context: Context, task: str, datacenter: Datacenter, addresses
     """Upgrade a datacenter's Consul release if it is not up to date, and wait for its servers and gateways."""
     wanted = releases.create_consul_spec(context, datacenter, addresses)
     if releases.find_change(context, datacenter, wanted) and gateway_replacement.can_replace(context, datacenter):
+        releases.require_servers(context, datacenter, wanted)
         gateway_rollout.pause(context, datacenter)
     releases.install(context, task, datacenter, wanted)
     installed = [workload for workload in workloads.get_workloads(context) if workload is not workloads.PROBES]

@@ -11,6 +11,7 @@ from meshkit.errors import MeshkitError
 from meshkit.expose.pod.view import Json
 from meshkit.expose.verification import NEEDS_JWT
 from meshkit.model.exposure import ExposedPort, Exposure, Place
+from meshkit.model.nodes import LostNode
 from meshkit.trace.evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.trace.hops import Hop
 from meshkit.trace.mesh.evidence import Instance
@@ -78,6 +79,8 @@ class Proxies:
     intentions: Sequence[Manifest] | None = None
     isolation: Mapping[str, str] | None = None
     """The stored outcomes of the isolation test, by exposure."""
+    lost_nodes: Sequence[LostNode] = ()
+    """The lost nodes with these proxies, or with the pods of Consul in the same cluster."""
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
 
     @property

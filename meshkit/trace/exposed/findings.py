@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from meshkit.errors import UnreachableError
 from meshkit.expose.proxy_config import get_identity
 from meshkit.kubernetes import kubectl
+from meshkit.model.nodes import describe_lost, merge_lost
 from meshkit.runtime import hints
 from meshkit.trace.cause import AT_DESTINATION, Cause, Detection, Finding, Severity, fill_placeholders
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
 from meshkit.trace.exposed.evidence import ExposedEvidence
-from meshkit.trace.hops import Hop
+from meshkit.trace.hops import CONTROL_PLANE, Hop
 from meshkit.trace.mesh.causes import MESH_CAUSES
+from meshkit.trace.mesh.causes.nodes import NODE_LOST
 
 BETWEEN: tuple[Hop, ...] = ("source gateway", "network", "destination gateway")
 ONLY_PROBES = frozenset({"gateway_unknown_service", "sni_unknown", "gateway_wrong_inside_address"})
@@ -40,7 +42,9 @@ def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     reasons = [*shared, *(each for each in own if each.code in EXPLAIN_SILENCE)]
     if any(each.severity in ("error", "suspected") for each in reasons):
         own = [each for each in own if each.code != NO_RESPONSE]
-    return list(dict.fromkeys([*own, *shared]))
+    named = {each.datacenter for each in shared if each.code == NODE_LOST}
+    lost = [each for each in _find_lost_nodes(evidence) if each.datacenter not in named]
+    return list(dict.fromkeys([*lost, *own, *shared]))
 
 
 def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], detection: Detection) -> Finding:
@@ -82,6 +86,26 @@ def _find_in_mesh(evidence: ExposedEvidence) -> Iterator[Finding]:
             is_shared = (each.hop in BETWEEN and each.code not in ONLY_PROBES) or each.code in WHOLE_MESH
             if is_shared and (each is mesh.cause or each.severity != "suspected"):
                 yield each
+
+
+def _find_lost_nodes(evidence: ExposedEvidence) -> Iterator[Finding]:
+    """Yield a finding for each cluster with lost nodes, at the first hop that has lost a proxy."""
+    cause = next(each for each in MESH_CAUSES if each.code == NODE_LOST)
+    for datacenter in dict.fromkeys(side.place.datacenter for side, _ in evidence.sides if side.lost_nodes):
+        sides = [(side, hop) for side, hop in evidence.sides if side.place.datacenter == datacenter]
+        nodes = merge_lost(node for side, _ in sides for node in side.lost_nodes)
+        hit = [(side, hop) for side, hop in sides if any(pod.lost_node for pod in side.pods)]
+        side, hop = min(hit, key=lambda each: bool(each[0].ready), default=(sides[0][0], CONTROL_PLANE))
+        names = {"kubectl_all": kubectl(side.context), "node": nodes[0].name}
+        yield Finding(
+            code=cause.code,
+            hop=hop,
+            datacenter=datacenter,
+            fact=cause.fact,
+            text=f"{datacenter}: {describe_lost(nodes)}",
+            fix=hints.complete(fill_placeholders(cause.fix, names)),
+            severity="error" if hit and not side.ready else "warning",
+        )
 
 
 def _find_unreachable(evidence: ExposedEvidence) -> Iterator[Finding]:

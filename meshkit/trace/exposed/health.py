@@ -129,6 +129,6 @@ def _find_issues(evidence: ExposedEvidence) -> Iterator[Issue]:
         report["state"] == READY for each in evidence.imports for report in each.values()
     )
     for finding in find_causes(evidence):
-        if finding.code != "cluster_unreachable":  # other checks report this
+        if finding.code not in ("cluster_unreachable", "node_lost"):  # other checks report these
             is_spare = is_served and finding.code in ("exposure_drained", "application_no_pods")
             yield issues.from_finding(replace(finding, severity="warning") if is_spare else finding, str(evidence.path))

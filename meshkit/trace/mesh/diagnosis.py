@@ -13,7 +13,7 @@ from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import describe_errors
 from meshkit.trace.hops import PATH, Hop, order
 from meshkit.trace.mesh import measurement_keys, request_progress, responder
-from meshkit.trace.mesh.causes import MESH_CAUSES, config_entries, replies
+from meshkit.trace.mesh.causes import MESH_CAUSES, config_entries, nodes, replies
 from meshkit.trace.mesh.components import envoys
 from meshkit.trace.mesh.evidence import Evidence
 from meshkit.trace.mesh.findings import evaluate
@@ -28,6 +28,7 @@ def diagnose(evidence: Evidence) -> Diagnosis:
     findings = [finding for cause in MESH_CAUSES for finding in evaluate(evidence, cause)]
     symptoms = [finding for finding in findings if finding.code in SYMPTOMS]
     findings = [finding for finding in findings if finding.code not in SYMPTOMS]
+    findings = [finding for finding in findings if not nodes.is_consequence(evidence, finding)]
     cause = _find_root_cause(evidence, findings) or next(iter(symptoms), None)
     verdict = _get_verdict(evidence, cause)
     first = _find_first_broken(evidence, verdict, cause)
@@ -49,8 +50,12 @@ def diagnose(evidence: Evidence) -> Diagnosis:
 
 
 def _find_root_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
-    """Return the selected cause, or the config entry that differs between datacenters and leads to that cause."""
+    """Return the selected cause, or the lost node or the differing config entry that leads to that cause."""
     cause = _select_cause(evidence, findings)
+    for lost in (each for each in findings if each.code == nodes.NODE_LOST):
+        is_suspected = lost.severity == "suspected" and cause is not None and cause.severity != "error"
+        if lost.severity == "error" or is_suspected or evidence.succeeded:
+            return lost
     if cause is None or not config_entries.explains(evidence, cause):
         return cause
     return next(

@@ -13,6 +13,7 @@ from typing import Any, Literal
 
 from meshkit.consul.envoy_proxy import Proxy
 from meshkit.errors import MeshkitError
+from meshkit.model.nodes import LostNode
 from meshkit.trace.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
 from meshkit.trace.hops import ServicePath
 from meshkit.trace.mesh import measurement_keys, responder
@@ -184,6 +185,12 @@ class PathEnd:
     ca: str = ""
     gossip: str = ""
     dns_forwards: bool | None = None
+    lost_nodes: tuple[LostNode, ...] = ()
+    lost_gateways: int = 0
+    lost_instances: int = 0
+    """The numbers of gateway pods and of the service's pods on lost nodes. ``gateway_pods`` lacks these gateways."""
+    has_lost_service: bool = False
+    """Whether all healthy instances of the service are on lost nodes."""
 
     @property
     def chain(self) -> Chain | None:

@@ -14,6 +14,7 @@ from fakes.cases_envoy import CASES as OF_ENVOY
 from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from meshkit.consul.envoy_proxy import EnvoyCluster
+from meshkit.model.nodes import LostNode
 from meshkit.trace.evidence import Pod
 from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.mesh.diagnosis import diagnose
@@ -21,8 +22,26 @@ from meshkit.trace.mesh.evidence import ChainTarget, Measurement, Rule
 
 UNSEEN_SOCKETS = Pod("backend", "shop", "10.42.0.5", ready=True)
 PUBLIC_ALONE = {"public_listener:10.42.1.5:20000": ("10.42.1.5", 20000)}
+LOST = (LostNode("aks-2", "b", pods=("consul-server-1",)),)
 
 CASES = (
+    Case("node_lost", "control plane", lambda e: seen.with_destination(e, lost_nodes=LOST), "degraded"),
+    Case(
+        "node_lost",
+        "destination gateway",
+        lambda e: seen.with_destination(e, lost_nodes=LOST, lost_gateways=1, gateway_desired=2),
+        "degraded",
+    ),
+    Case(
+        "node_lost",
+        "destination gateway",
+        lambda e: seen.closed(seen.with_destination(e, lost_nodes=LOST, lost_gateways=1, gateway_ready=0)),
+    ),
+    Case(
+        "node_lost",
+        "source sidecar",
+        lambda e: seen.closed(seen.with_source(e, lost_nodes=LOST, lost_instances=1, has_lost_service=True)),
+    ),
     Case("source_not_registered", "lookup", changes.views({"instances": (), "sidecars": ()})),
     Case("source_sidecar_missing", "source sidecar", changes.views({"sidecars": ()})),
     Case("destination_not_registered", "lookup", changes.views(None, {"instances": (), "sidecars": ()})),

@@ -16,10 +16,13 @@ from meshkit.expose import isolation, proxy_config, proxy_status
 from meshkit.expose.pod.names import PROXY
 from meshkit.expose.pod.view import Json, View
 from meshkit.expose.proxy_objects import CONTROL_CONTAINER, SELECTOR
+from meshkit.federation import node_loss
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all, call_each
+from meshkit.fleet.lost_pods import list_lost_nodes
 from meshkit.kubernetes import get_value, kubectl
 from meshkit.model.exposure import Place
+from meshkit.model.nodes import LostNode, merge_lost
 from meshkit.pods.program import Program
 from meshkit.trace.evidence import DataSource
 from meshkit.trace.exposed.evidence import CONNECTED, Proxies
@@ -48,12 +51,17 @@ def _read_place(context: Context, place: Place) -> Proxies:
     dc = context.get_cluster(place.datacenter)
     empty = Proxies(place, dc.context, proxy_config.create_config(context.federation, dc, place))
     calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, empty)}
+    calls["nodes"] = partial(_find_lost_nodes, context, place)
     if empty.config["exports"]:
         calls["intentions"] = lambda: context.consul(dc.name).config_entries(INTENTIONS)
         calls["catalog entry"] = lambda: catalog.parse_instances(
             context.consul(dc.name).health(empty.config["identity"], dc.name)
         )
     found, errors = call_all(calls, READ_S)
+    errors.pop("nodes", None)  # a team may have rights only in its own namespaces
+    if found.get("nodes") and errors:  # an election may have outlasted the deadline
+        again, errors = call_all({name: calls[name] for name in errors}, READ_S)
+        found |= again
     side: Proxies = found.get("proxies", empty)
     pages, failed = call_all({pod.name: partial(_read_status, context, place, pod.name) for pod in side.pods}, READ_S)
     errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready}
@@ -61,10 +69,15 @@ def _read_place(context: Context, place: Place) -> Proxies:
         side,
         error=errors.get("proxies"),
         pages=pages,
+        lost_nodes=merge_lost((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
         instances=found.get("catalog entry"),
         intentions=found.get("intentions"),
         unavailable={DataSource(f"{name} of namespace {place.namespace}", dc.name): errors[name] for name in errors},
     )
+
+
+def _find_lost_nodes(context: Context, place: Place) -> tuple[LostNode, ...]:
+    return list_lost_nodes(node_loss.list_mesh_pods(context, context.get_cluster(place.datacenter)))
 
 
 def _read_objects(context: Context, side: Proxies) -> Proxies:

@@ -12,6 +12,7 @@ from meshkit.trace.mesh.causes import (
     intentions,
     lookup,
     network,
+    nodes,
     packets,
     replies,
     service,
@@ -24,6 +25,7 @@ from meshkit.trace.mesh.causes import (
 from meshkit.trace.mesh.evidence import Evidence
 
 MESH_CAUSES: tuple[Cause[Evidence], ...] = (
+    *nodes.CAUSES,
     *tokens.CAUSES,
     *lookup.CAUSES,
     *failover.CAUSES,

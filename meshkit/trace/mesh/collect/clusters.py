@@ -10,7 +10,9 @@ from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.consul import envoy, gateway, names
 from meshkit.consul.names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.errors import MeshkitError
+from meshkit.federation import node_loss
 from meshkit.federation.context import Context
+from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes, was_ready
 from meshkit.fleet.pods import find_unready_containers
 from meshkit.kubernetes import get_condition, is_ready, secret_text
 from meshkit.model.federation import Datacenter
@@ -47,8 +49,11 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
     internal = kube.get(Ref("Service", GATEWAY, dc.namespace))
     deployment = kube.get(Ref("Deployment", GATEWAY, dc.namespace))
     failure = get_condition(deployment or {}, "ReplicaFailure")  # such as a quota or an admission webhook
+    lost_nodes = list_lost_nodes(node_loss.list_mesh_pods(context, dc))
     listed = kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR)
     pods = [pod for pod in listed if not pod["metadata"].get("deletionTimestamp")]  # these outlive their Envoy
+    reachable = [parse_pod(pod) for pod in pods if not get_lost_node(pod)]
+    ready = deployment.get("status", {}).get("readyReplicas", 0) if deployment else 0
     services = {GATEWAY_SERVICE: public, GATEWAY: internal}
     address = gateway.address(dc, public)
     return PathEnd(
@@ -58,14 +63,16 @@ def read_cluster(context: Context, dc: Datacenter) -> PathEnd:
         dc.primary,
         skew_s=skew.total_seconds(),
         gateway_desired=deployment["spec"].get("replicas", 0) if deployment else 0,
-        gateway_ready=deployment.get("status", {}).get("readyReplicas", 0) if deployment else 0,
-        gateway_pods=tuple(sorted((parse_pod(found) for found in pods), key=lambda found: not found.ready)),
+        gateway_ready=max(0, ready - sum(map(was_ready, pods))),
+        gateway_pods=tuple(sorted(reachable, key=lambda found: not found.ready)),
         gateway_address=(address, dc.gateway_port) if address else None,
         gateway_service=_get_address(internal),
         gateway_lacks_address=not address,
         gateway_failure=str(failure.get("message", "")) if failure.get("status") == "True" else "",
         mismatched_services=tuple(name for name, found in services.items() if found and _is_mismatched(found, pods)),
         wrong_target_port=_find_wrong_target_port(public, dc.gateway_port, pods),
+        lost_nodes=lost_nodes,
+        lost_gateways=len(pods) - len(reachable),
     )
 
 
@@ -97,16 +104,19 @@ def _get_address(service: Manifest | None) -> tuple[str, int] | None:
 def parse_pod(found: Manifest) -> Pod:
     """Return the fields of a pod that a trace needs."""
     scheduled = get_condition(found, "PodScheduled")
+    node = get_lost_node(found)
+    reasons = (
+        *([f"not scheduled: {scheduled.get('message', '')}"] if scheduled.get("status") == "False" else ()),
+        *(f"{container}: {reason}" for container, reason in find_unready_containers(found)),
+    )
     return Pod(
         name=str(found["metadata"]["name"]),
         namespace=str(found["metadata"]["namespace"]),
         address=str(found.get("status", {}).get("podIP", "")),
         ready=is_ready(found) and not found["metadata"].get("deletionTimestamp"),
-        not_ready_reasons=(
-            *([f"not scheduled: {scheduled.get('message', '')}"] if scheduled.get("status") == "False" else ()),
-            *(f"{container}: {reason}" for container, reason in find_unready_containers(found)),
-        ),
+        not_ready_reasons=(f"{node} doesn't respond",) if node else reasons,
         containers=envoy.list_containers(found),
+        lost_node=node,
     )
 
 

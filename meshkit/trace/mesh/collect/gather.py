@@ -17,11 +17,11 @@ from meshkit.consul.envoy_proxy import Proxy
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.dns import configuration
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.concurrent_calls import call_all, call_each
 from meshkit.trace.evidence import DataSource, Pod
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.mesh import components, measurement_keys, request_progress
-from meshkit.trace.mesh.collect import clusters, control_plane, measure, proxies, tokens
+from meshkit.trace.mesh.collect import clusters, control_plane, measure, nodes, proxies, tokens
 from meshkit.trace.mesh.collect.control_plane import Unavailable
 from meshkit.trace.mesh.evidence import (
     API_SERVER,
@@ -103,9 +103,9 @@ class Trace:
 
     def __call__(self) -> Evidence:
         """Run all steps of the trace and return the evidence."""
-        self.began = self.context.clock.monotonic()
+        started_s = self.began = self.context.clock.monotonic()
         taken_at = self.context.clock.now()
-        source, destination = self._read_clusters()
+        source, destination = self._read_ends()
         calls: dict[str, Callable[[], Any]] = {
             TAGGED_REQUEST: partial(self._follow_request, source, destination),
             control_plane.PEERS: partial(control_plane.add_remote_data, self.context, source, self.route),
@@ -134,7 +134,7 @@ class Trace:
             by_name=self.by_name,
         )
         checks, unchecked = tokens.check_tokens(self.context, evidence)
-        took_s = self.context.clock.monotonic() - self.began
+        took_s = self.context.clock.monotonic() - started_s
         return replace(evidence, tokens=checks, unavailable={**evidence.unavailable, **unchecked}, took_s=took_s)
 
     def _probe_network(self, source: PathEnd, destination: PathEnd) -> None:
@@ -146,6 +146,18 @@ class Trace:
         """Run calls with a deadline of ``end_s`` seconds after the start of the trace."""
         left = end_s - (self.context.clock.monotonic() - self.began)
         return call_all(calls, max(MIN_STEP_S, left))
+
+    def _read_ends(self) -> tuple[PathEnd, PathEnd]:
+        """Read both ends. The time that a lost node and an election take doesn't count toward the deadlines."""
+        sides = self._read_clusters()
+        if any(side.lost_nodes and side.consul is None for side in sides):
+            self.began = self.context.clock.monotonic()
+            self.unavailable.clear()
+            sides = self._read_clusters()
+        source, destination = call_each(partial(nodes.skip_lost_instances, self.context), sides)
+        if source.lost_nodes or destination.lost_nodes:
+            self.began = self.context.clock.monotonic()
+        return source, destination
 
     def _read_clusters(self) -> tuple[PathEnd, PathEnd]:
         context = self.context

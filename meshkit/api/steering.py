@@ -1,0 +1,24 @@
+"""Prepare a change of the traffic rules."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from meshkit.expose.steering import Steering
+from meshkit.federation import node_loss
+from meshkit.federation.context import Context
+from meshkit.fleet.concurrent_calls import Call, call_all
+
+
+def prepare(context: Context, service: str, datacenter: str | None) -> Steering:
+    """Read the current rules, and name lost nodes. Both happen at once, so an unreachable cluster delays only once."""
+    calls: dict[str, Call] = {
+        "rules": partial(Steering, context, service, datacenter),
+        "nodes": partial(node_loss.find, context, context.clusters),
+    }
+    results, errors = call_all(calls)
+    if "rules" in errors:
+        raise errors["rules"]
+    node_loss.report(context, results.get("nodes", {}), "proxies there apply the rules when they return")
+    steering: Steering = results["rules"]
+    return steering

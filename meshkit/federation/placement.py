@@ -1,0 +1,54 @@
+"""Add to a federation's state where its pods run: the lost nodes of proxies, and replicas that are not spread.
+
+``observe`` leaves this out, because waits and the page call it every few seconds, and clusters can have many nodes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from meshkit.backends.base.kube import Manifest
+from meshkit.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.federation import node_loss
+from meshkit.federation.context import Context
+from meshkit.fleet import spreading
+from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.lost_pods import list_lost_nodes
+from meshkit.model.federation import DatacenterState, FederationState
+from meshkit.model.nodes import Crowding, Group, merge_lost
+
+
+def add(context: Context, state: FederationState, *, with_crowding: bool) -> FederationState:
+    """Return the state with the lost nodes of proxies. ``with_crowding`` also lists each cluster's nodes."""
+    readable = [dc.name for dc in state.datacenters if not dc.error]
+    proxies: dict[str, list[list[Manifest]]] = {dc.name: [] for dc in state.datacenters}
+    for place, pods in node_loss.list_proxy_pods(context, readable).items():
+        proxies[place.datacenter].append(pods)
+    datacenters = [_add_lost_nodes(dc, proxies[dc.name]) for dc in state.datacenters]
+    if with_crowding:
+        calls = {dc.name: partial(_find_crowding, context, dc, proxies[dc.name]) for dc in datacenters if not dc.error}
+        found, _ = call_all(calls)
+        datacenters = [replace(dc, crowding=found.get(dc.name)) for dc in datacenters]
+    return replace(state, datacenters=tuple(datacenters))
+
+
+def _add_lost_nodes(dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]) -> DatacenterState:
+    more = (node for pods in proxies for node in list_lost_nodes(pods))
+    return replace(dc, lost_nodes=merge_lost((*dc.lost_nodes, *more)))
+
+
+def _find_crowding(
+    context: Context, dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]
+) -> tuple[Crowding, ...]:
+    kube = context.kube[dc.name]
+    nodes = spreading.read_nodes(kube, lost={node.name for node in dc.lost_nodes})
+    if len(nodes.nodes) <= 1:
+        return ()
+    groups: list[tuple[Group, Sequence[Manifest]]] = [
+        ("servers", kube.list("Pod", dc.namespace, selector=SERVER_SELECTOR)),
+        ("gateways", kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR)),
+    ]
+    groups += [("proxies", pods) for pods in proxies]
+    return tuple(filter(None, (nodes.find_crowding(group, pods) for group, pods in groups)))

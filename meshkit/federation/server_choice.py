@@ -1,0 +1,130 @@
+"""Choose a Consul server that has a reachable leader, and change to another server if a node is lost."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Collection, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from typing import Any, cast
+
+from meshkit.backends.base.access import is_read
+from meshkit.backends.base.clock import Clock
+from meshkit.backends.base.consul import Consul
+from meshkit.backends.base.kube import Manifest
+from meshkit.errors import ElectionError, MeshkitError, UnreachableError
+from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes
+from meshkit.kubernetes import get_name, get_value, is_ready
+from meshkit.model.nodes import describe_lost
+
+ELECTION_S = 20.0
+"""Seconds to wait for a new leader after the loss of a node. With Consul's default timing, that takes up to 15 s."""
+
+HEARTBEAT_S = 10.0
+"""Seconds after which followers have noticed a lost leader: twice Raft's heartbeat timeout with Consul's defaults."""
+
+ELECTION_POLL_S = 0.5
+
+DOUBT_S = 5.0
+"""Minimum seconds between two tests of the nodes after errors. Waits repeat failing requests several times a second."""
+
+
+@dataclass(frozen=True)
+class Servers:
+    """A datacenter's Consul servers. The chosen connections close with ``stack``.
+
+    ``doubt_nodes`` makes the next list of pods test their nodes again.
+    """
+
+    datacenter: str
+    clock: Clock
+    stack: ExitStack
+    list_pods: Callable[[], Sequence[Manifest]]
+    connect: Callable[[str, ExitStack], Consul]
+    doubt_nodes: Callable[[], None]
+
+    def open(self) -> Consul:
+        """Return a client for a server that has a leader. Raise UnreachableError if there is none."""
+        pods = self.list_pods()
+        client = self.choose(pods)
+        if len(pods) == 1:
+            return client
+        return cast(Consul, _FailoverConsul(self, client, _list_lost(pods)))
+
+    def choose(self, pods: Sequence[Manifest]) -> Consul:
+        """Return the client of one server. Wait for an election if a node is lost and a majority of servers is left.
+
+        Followers name a lost leader until their timeout, and requests would hang. A leader that is still named
+        afterwards works, and only the API server can't reach its node.
+        """
+        lost = list_lost_nodes(pods)
+        if lost and 2 * sum(map(is_ready, pods)) > len(pods):
+            avoided = {get_value(pod, "status.podIP") for pod in pods if get_lost_node(pod)}
+            began_s = self.clock.monotonic()
+            while (waited_s := self.clock.monotonic() - began_s) < ELECTION_S:
+                if (client := self._find_led(pods, avoided if waited_s < HEARTBEAT_S else ())) is not None:
+                    return client
+                self.clock.sleep(ELECTION_POLL_S)
+        if (client := self._find_led(pods, ())) is not None:
+            return client
+        reason = f": {describe_lost(lost)}" if lost else ""
+        raise UnreachableError(f"no reachable Consul server has a leader yet{reason}", scope=self.datacenter)
+
+    def _find_led(self, pods: Sequence[Manifest], avoided: Collection[str]) -> Consul | None:
+        """Also try pods that are not ready, because the kubelet reports readiness with a delay."""
+        running = [pod for pod in pods if get_value(pod, "status.phase") == "Running" and not get_lost_node(pod)]
+        for pod in sorted(running, key=lambda pod: (not is_ready(pod), get_name(pod))):
+            with ExitStack() as attempt, suppress(UnreachableError):  # try the next server
+                client = self.connect(get_name(pod), attempt)
+                leader = client.leader().rpartition(":")[0].strip("[]")
+                if leader and leader not in avoided:
+                    self.stack.push(attempt.pop_all())
+                    return client
+        return None
+
+
+def _list_lost(pods: Sequence[Manifest]) -> frozenset[str]:
+    return frozenset(get_name(pod) for pod in pods if get_lost_node(pod))
+
+
+class _FailoverConsul:
+    """A Consul client that chooses a server again if a request fails because another node is lost.
+
+    It repeats reads. A write raises ElectionError instead, because it may or may not have been applied.
+    """
+
+    def __init__(self, servers: Servers, client: Consul, lost: frozenset[str]) -> None:
+        self._servers = servers
+        self._client = client
+        self._lost = lost
+        self._choices = 0
+        self._next_test_s = 0.0
+        self._lock = threading.Lock()
+
+    def __getattr__(self, method: str) -> Callable[..., Any]:
+        def call(*arguments: Any, **options: Any) -> Any:
+            choices = self._choices
+            try:
+                return getattr(self._client, method)(*arguments, **options)
+            except UnreachableError as error:
+                if not self._choose_again(choices):
+                    raise
+                if not is_read(Consul, method):
+                    text = "lost a Consul server during a request"
+                    raise ElectionError(text, hint="run the command again", scope=error.scope) from error
+            return getattr(self._client, method)(*arguments, **options)
+
+        return call
+
+    def _choose_again(self, choices: int) -> bool:
+        """Return whether a server was chosen again since a request began, by this thread or by another one."""
+        with self._lock, suppress(MeshkitError):
+            if choices == self._choices and self._servers.clock.monotonic() >= self._next_test_s:
+                self._servers.doubt_nodes()
+                pods = self._servers.list_pods()
+                self._next_test_s = self._servers.clock.monotonic() + DOUBT_S
+                if _list_lost(pods) - self._lost:
+                    self._client = self._servers.choose(pods)
+                    self._choices += 1
+                self._lost = _list_lost(pods)
+        return choices != self._choices
