@@ -15,7 +15,7 @@ import preloaded
 import pytest
 
 from meshkit.consul.capabilities import Capability
-from meshkit.lab import cluster_registry, images, node, toolchain
+from meshkit.lab import cluster, cluster_registry, images, toolchain
 from meshkit.lab.traffic import settings
 from meshkit.lab.waiting import wait_until
 
@@ -115,7 +115,7 @@ class Lab:
             yield
         finally:
             for n, old in before.items():
-                node.configure(n, settings.SettingsChange(**vars(old)))
+                cluster.configure(n, settings.SettingsChange(**vars(old)))
 
     def _run(self, command: list[str], *, check: bool, text: str | None = None) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(

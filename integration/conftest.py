@@ -29,7 +29,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     ``destroys_federation``, and all other modules.
     """
     for item in items:
-        if "lab" in getattr(item, "fixturenames", ()):
+        if {"lab", "zoned"} & set(getattr(item, "fixturenames", ())):
             item.add_marker("lab")  # two stages of scripts/test would start clusters with the same names
     sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
 
@@ -51,7 +51,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     """Add logs from Consul's namespace to a failed test's report, because the fixtures remove the clusters."""
     report = yield
     fixtures = getattr(item, "funcargs", None) or {}
-    lab = fixtures.get("lab") or fixtures.get("official")
+    lab = fixtures.get("lab") or fixtures.get("zoned") or fixtures.get("official")
     if report.failed and isinstance(lab, Lab):
         report.sections += [(f"last log lines in {name}", Mesh(lab).read_logs(name)) for name in lab.names]
     return report

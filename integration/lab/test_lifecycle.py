@@ -15,9 +15,10 @@ import pytest
 import yaml
 from clusters import FIRST, Lab, pod
 
-from meshkit.lab import cgroups, cluster_registry, command, configs, isolation, mounts, network, node
-from meshkit.lab.topology import Node, lab_folder
-from meshkit.lab.wan import forwarder
+from meshkit.lab import cgroups, cluster_registry, command, configs, isolation, mounts, network
+from meshkit.lab.cluster import is_running
+from meshkit.lab.topology import Cluster, lab_folder
+from meshkit.lab.wan import devices
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -85,17 +86,20 @@ def kill_after(lab: Lab, seconds: float, *arguments: str) -> None:
             run.send_signal(signal.SIGKILL)
 
 
-def remains(n: Node) -> list[str]:
+def remains(n: Cluster) -> list[str]:
     """Return the processes, mounts, folders and network settings of a cluster that are left on this machine."""
-    found = [f"process {pid}" for pid in command.processes(n.name)]
-    found += [f"mount {place}" for folder in (n.folder, configs.runtime_folder(n)) for place in mounts.below(folder)]
-    found += [f"folder {folder}" for folder in (n.folder, configs.runtime_folder(n)) if folder.exists()]
-    found += [f"control group {path}" for path in cgroups.ROOT.glob(f"**/{cgroups.name(n)}")]
-    found += ["network namespace"] if network.exists(n) else []
+    found = []
+    for place in (n, *n.nodes):
+        folders = (place.folder, configs.runtime_folder(place))
+        found += [f"process {pid}" for pid in command.processes(place.name)]
+        found += [f"mount {mount}" for folder in folders for mount in mounts.below(folder)]
+        found += [f"folder {folder}" for folder in folders if folder.exists()]
+        found += [f"control group {path}" for path in cgroups.ROOT.glob(f"**/{cgroups.name(place)}")]
+        found += [f"network namespace {place.namespace}"] if network.exists(place) else []
     if n.index in {k.index for k in cluster_registry.list_clusters() if k != n}:
         return found  # another run's cluster now has the index, and with it the interface and routes
     links = json.loads(command.run("ip", "-json", "link"))
-    found += [link["ifname"] for link in links if link["ifname"] in {network.host_interface(n), f"meshkitwan{n.index}"}]
+    found += [link["ifname"] for link in links if link["ifname"] == network.host_interface(n)]
     found += [line for line in command.run("ip", "route").splitlines() if n.address in line]
     found += [line for line in command.run("iptables-save").splitlines() if n.address in line or "KUBE" in line]
     return found
@@ -116,7 +120,7 @@ def kernel_settings() -> dict[str, int]:
 
 @pytest.mark.breakages
 def test_up_finishes_after_kill_at_step(running: Lab) -> None:
-    assert node.is_running(cluster_registry.find(NAME))
+    assert is_running(cluster_registry.find(NAME))
     assert running.kubectl(NAME, "get", "node", NAME, "-o", "name") == f"node/{NAME}\n"
 
 
@@ -131,7 +135,7 @@ def test_simultaneous_ups_restart_cluster_once(running: Lab) -> None:
         assert victims
         for pid in victims:
             os.kill(pid, signal.SIGKILL)
-        assert not node.is_running(cluster_registry.find(NAME))
+        assert not is_running(cluster_registry.find(NAME))
     with start(running, "up", NAME) as first, start(running, "up", NAME) as second:
         said = [first.communicate()[1], second.communicate()[1]]
     assert (first.returncode, second.returncode) == (0, 0), said
@@ -147,7 +151,7 @@ def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
     command.run("mount", "--bind", tmp_path, place)
     try:
         refused = running.meshkit("lab", "down", NAME, check=False)
-        assert node.is_running(n)
+        assert is_running(n)
     finally:
         command.run("umount", place)
     assert refused.returncode == 1
@@ -159,12 +163,12 @@ def test_partly_deleted_cluster_does_not_block_others(running: Lab) -> None:
     """A killed ``lab down`` can leave a network namespace without an address. That cluster can't join the WAN."""
     n = cluster_registry.find(NAME)
     command.run("ip", "link", "delete", network.host_interface(n))
-    command.run("ip", "-n", n.namespace, "link", "delete", forwarder.DEVICE)
+    command.run("ip", "-n", n.namespace, "link", "delete", devices.DEVICE)
 
     running.meshkit("lab", "up", FIRST)
 
     running.meshkit("lab", "up", NAME)
-    assert command.run("ip", "-n", n.namespace, "route", "show", "dev", forwarder.DEVICE)
+    assert command.run("ip", "-n", n.namespace, "route", "show", "dev", devices.DEVICE)
 
 
 @pytest.mark.breakages
@@ -174,7 +178,7 @@ def test_down_finishes_after_kill_at_any_time(running: Lab) -> None:
     for tenths in (4, 6):
         kill_after(running, tenths / 10, "down", NAME)
     running.meshkit("lab", "up", NAME)
-    assert node.is_running(cluster_registry.find(NAME))
+    assert is_running(cluster_registry.find(NAME))
     kill_after(running, 0.8, "down", NAME)
     running.meshkit("lab", "down", NAME, check=NAME in {k.name for k in cluster_registry.list_clusters()})
     assert remains(n) == []
@@ -192,7 +196,7 @@ def test_down_removes_cluster_after_kill_at_any_time(cluster: Lab) -> None:
 class Removed:
     """A cluster that was used and removed, and files of the user that ``up`` and ``down`` must not change."""
 
-    node: Node
+    node: Cluster
     config: Path
     other_config: Path
     data: Path
@@ -249,7 +253,7 @@ def read_in_pod(lab: Lab, file: Path) -> None:
 def test_down_removes_used_cluster(removed: Removed, lab: Lab) -> None:
     """``lab down`` also removes the cluster's pods, volumes and load balancers. Other clusters keep running."""
     assert remains(removed.node) == []
-    assert all(node.is_running(cluster_registry.find(name)) for name in lab.names)
+    assert all(is_running(cluster_registry.find(name)) for name in lab.names)
 
 
 def test_down_keeps_users_files_behind_mounts(removed: Removed) -> None:

@@ -22,7 +22,7 @@ from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.lab import cluster_registry, wan
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until
 from meshkit.report import trace as report
 from meshkit.trace.hops import ServicePath, ServiceRef
@@ -55,7 +55,7 @@ class World:
     destination: Workload
 
     @property
-    def nodes(self) -> tuple[Node, Node]:
+    def nodes(self) -> tuple[Cluster, Cluster]:
         """Return both nodes of the lab."""
         first, second = (
             cluster_registry.find(self.source.datacenter),

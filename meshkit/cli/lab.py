@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from meshkit.cli.command import App
+from meshkit.cli.lab_options import LinkOptions, TrafficOptions
 from meshkit.cli.options import Output
-
-if TYPE_CHECKING:
-    from meshkit.lab import wan
-    from meshkit.lab.traffic import settings
-
-MAX_LOAD_BALANCER_DELAY_S = 3600.0
 
 app = App(
     name="lab",
@@ -27,79 +21,27 @@ def _clusters(incomplete: str) -> list[str]:
     """Complete the names of the lab's clusters."""
     from meshkit.lab import cluster_registry
 
-    return [node.name for node in cluster_registry.list_clusters() if node.name.startswith(incomplete)]
+    return [cluster.name for cluster in cluster_registry.list_clusters() if cluster.name.startswith(incomplete)]
 
 
-First = Annotated[str, typer.Argument(metavar="CLUSTER", help="First cluster.", autocompletion=_clusters)]
-Second = Annotated[str, typer.Argument(metavar="CLUSTER", help="Second cluster.", autocompletion=_clusters)]
+def _places(incomplete: str) -> list[str]:
+    """Complete the names of the lab's clusters, zones and nodes."""
+    from meshkit.lab import cluster_registry, places
+
+    names = (place.name for place in places.list_places(cluster_registry.list_clusters()))
+    return [name for name in names if name.startswith(incomplete)]
 
 
-@dataclass(frozen=True)
-class LinkOptions:
-    """Options that change the network link between two clusters."""
-
-    delay: Annotated[str | None, typer.Option(metavar="TIME", help="One-way delay, such as 35ms or 0.2s.")] = None
-    jitter: Annotated[
-        str | None, typer.Option(metavar="TIME", help="Maximum random deviation from the delay, such as 2ms.")
-    ] = None
-    loss: Annotated[
-        str | None, typer.Option(metavar="PERCENT", help="Packet loss in each direction, such as 0.1%.")
-    ] = None
-    mtu: Annotated[str | None, typer.Option(metavar="BYTES", help="Largest packet size, from 576 to 1500.")] = None
-
-    def parse(self) -> wan.LinkChange:
-        """Return the options as a change of a link. Raise UsageError if an option is invalid."""
-        from meshkit.lab import wan
-
-        return wan.LinkChange(
-            delay_s=None if self.delay is None else wan.parse_delay(self.delay),
-            jitter_s=None if self.jitter is None else wan.parse_delay(self.jitter),
-            loss=None if self.loss is None else wan.parse_loss(self.loss),
-            mtu=None if self.mtu is None else wan.parse_mtu(self.mtu),
-        )
-
-
-@dataclass(frozen=True)
-class TrafficOptions:
-    """Options that change the firewall, the load balancers and the routes of a cluster."""
-
-    firewall: Annotated[
-        bool | None,
-        typer.Option(
-            "--firewall/--no-firewall", help="Firewall like a cloud's (default: off, or the cluster's current setting)."
-        ),
-    ] = None
-    open_port: Annotated[
-        list[str] | None,
-        typer.Option(metavar="PORT", help="Pod port to open in the firewall, such as 8080 or 8301/udp. Repeatable."),
-    ] = None
-    open_api_server: Annotated[
-        bool, typer.Option("--open-api-server", help="Firewall rule that lets other clusters reach the API server.")
-    ] = False
-    load_balancer_delay: Annotated[
-        str | None,
-        typer.Option(metavar="DURATION", help="Time until load balancers use a new ready pod, such as 30s. 0s is off."),
-    ] = None
-    routed_pods: Annotated[
-        bool | None,
-        typer.Option(
-            "--routed-pods/--no-routed-pods",
-            help="Routes to the pods of other clusters, as with a VPN (default: off, or the current setting).",
-        ),
-    ] = None
-
-    def parse(self) -> settings.SettingsChange:
-        """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
-        from meshkit.config import duration
-        from meshkit.lab.traffic import settings
-
-        openings = settings.Openings(api_server=self.open_api_server)
-        for port in self.open_port or ():
-            openings |= settings.parse_port(port)
-        delay = self.load_balancer_delay
-        limit_s = MAX_LOAD_BALANCER_DELAY_S
-        delay_s = None if delay is None else duration.parse_option("--load-balancer-delay", delay, 0, limit_s)
-        return settings.SettingsChange(self.firewall, openings, delay_s, self.routed_pods)
+First = Annotated[str, typer.Argument(metavar="NAME", help="Cluster, zone or node.", autocompletion=_places)]
+Second = Annotated[
+    str | None,
+    typer.Argument(
+        metavar="[NAME]", help="Other end (default for a zone or node: all addresses).", autocompletion=_places
+    ),
+]
+Nodes = Annotated[
+    list[str], typer.Argument(metavar="NODE...", help="Nodes, zones or whole clusters.", autocompletion=_places)
+]
 
 
 @app.command()
@@ -108,6 +50,12 @@ def up(
         list[str], typer.Argument(metavar="NAME...", help="Names of the clusters and their kubeconfig contexts.")
     ],
     *,
+    nodes: Annotated[
+        int | None,
+        typer.Option(
+            metavar="COUNT", help="Nodes in each cluster, in up to three zones (default: 1, or the current number)."
+        ),
+    ] = None,
     options: LinkOptions,
     traffic: TrafficOptions,
 ) -> None:
@@ -127,6 +75,7 @@ def up(
     \b
     Examples:
       meshkit lab up aks eks
+      meshkit lab up aks eks --nodes 3
       meshkit lab up aks eks --delay 35ms --jitter 2ms --loss 0.1%
       meshkit lab up aks eks --firewall --load-balancer-delay 30s
       meshkit lab up aks eks --open-port 8080 --open-api-server
@@ -138,7 +87,7 @@ def up(
     change = options.parse()
     traffic_change = traffic.parse()
     with console.narrator() as observe:
-        lab.up(names, change, observe, traffic=traffic_change)
+        lab.up(names, change, observe, traffic=traffic_change, node_count=nodes)
 
 
 @app.command()
@@ -166,7 +115,7 @@ def down(
 
 @app.command()
 def status(output: Output = "table") -> None:
-    """Show the clusters with their state, settings and log folder, and the links between them.
+    """Show the clusters with their state, settings and log folder, their nodes, and the links.
 
     \b
     Examples:
@@ -182,6 +131,8 @@ def status(output: Output = "table") -> None:
         console.print_json(lab_views.document(clusters, links))
         return
     console.print_table(*lab_views.cluster_table(clusters))
+    if any(len(cluster.nodes) > 1 for cluster in clusters):
+        console.print_table(*lab_views.node_table(clusters))
     if links:
         console.print_table(*lab_views.link_table(links))
 
@@ -189,17 +140,22 @@ def status(output: Output = "table") -> None:
 @app.command()
 def link(
     a: First,
-    b: Second,
+    b: Second = None,
     *,
     options: LinkOptions,
     output: Output = "table",
 ) -> None:
-    """Change the link between two clusters in both directions. Without options, show the link.
+    """Change the link between clusters, zones or nodes in both directions. Without options, show the link.
+
+    The other end of a zone or node can be a cluster, or a zone or node of the same cluster.
 
     \b
     Examples:
       meshkit lab link aks eks
       meshkit lab link aks eks --delay 80ms --loss 2% --mtu 1400
+      meshkit lab link aks eks --rate 40mbit
+      meshkit lab link aks-a aks-b --delay 1ms   # between two zones
+      meshkit lab link aks-2 --loss 5%           # all packets of one node
     """
     from meshkit.cli import console, lab_views
     from meshkit.lab import lab, wan
@@ -208,7 +164,9 @@ def link(
     first, second = lab.pair(a, b)
     if change != lab.UNCHANGED:
         wan.set_link(first, second, change)
-    links = {pair: way for pair, way in wan.links().items() if set(pair) == {a, b}}
+    changed = wan.links()
+    ends = (wan.get_name(first), wan.get_name(second))
+    links = {way: changed.get(way, wan.Link()) for way in (ends, (ends[1], ends[0]))}
     if output == "json":
         console.print_json(lab_views.document((), links)["links"])
     else:
@@ -218,18 +176,20 @@ def link(
 @app.command()
 def cut(
     a: First,
-    b: Second,
+    b: Second = None,
     *,
     one_way: Annotated[
-        bool, typer.Option("--one-way", help="Drop only packets from the first cluster to the second.")
+        bool, typer.Option("--one-way", help="Drop only packets from the first end to the second.")
     ] = False,
 ) -> None:
-    """Drop all packets between two clusters. To undo it, run meshkit lab heal.
+    """Drop all packets between clusters, zones or nodes. To undo it, run meshkit lab heal.
 
     \b
     Examples:
       meshkit lab cut aks eks
       meshkit lab cut aks eks --one-way
+      meshkit lab cut aks-2 eks    # between a node and another cluster
+      meshkit lab cut aks-b        # between a zone and everything else
     """
     from meshkit.lab import lab, wan
 
@@ -237,16 +197,52 @@ def cut(
 
 
 @app.command()
-def heal(a: First, b: Second) -> None:
-    """Undo meshkit lab cut. Delay, loss and MTU stay the same.
+def heal(a: First, b: Second = None) -> None:
+    """Undo meshkit lab cut. The link's other properties stay the same.
 
     \b
-    Example:
+    Examples:
       meshkit lab heal aks eks
+      meshkit lab heal aks-b
     """
     from meshkit.lab import lab, wan
 
     wan.heal(*lab.pair(a, b))
+
+
+@app.command()
+def stop(names: Nodes) -> None:
+    """Imitate a power loss of nodes. To undo it, run meshkit lab start.
+
+    The nodes send no further packet, and their disks stay. Load balancers notice the loss after about 10 s, and
+    Kubernetes after about 50 s. The cluster must have several nodes.
+
+    \b
+    Examples:
+      meshkit lab stop aks-2    # a node
+      meshkit lab stop aks-b    # a zone
+    """
+    from meshkit.cli import console
+    from meshkit.lab import power
+
+    with console.narrator() as observe:
+        power.stop(names, observe)
+
+
+@app.command()
+def start(names: Nodes) -> None:
+    """Start stopped nodes, and wait until Kubernetes reports them as ready.
+
+    \b
+    Examples:
+      meshkit lab start aks-2
+      meshkit lab start aks      # all stopped nodes of a cluster
+    """
+    from meshkit.cli import console
+    from meshkit.lab import power
+
+    with console.narrator() as observe:
+        power.start(names, observe)
 
 
 @app.command()

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from meshkit.config.duration import format_duration
+from meshkit.config.rates import format_rate
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.toolchain import LAB
 from meshkit.lab.traffic import settings
@@ -22,13 +24,16 @@ def cluster_table(clusters: Sequence[ClusterStatus]) -> Table:
     return ("cluster", "address", "state", "processes", "firewall", "lb delay", "pods", "logs"), rows
 
 
+def node_table(clusters: Sequence[ClusterStatus]) -> Table:
+    """Return a row for each node."""
+    rows = [(n.name, c.name, n.zone or "-", n.address, n.state) for c in clusters for n in c.nodes]
+    return ("node", "cluster", "zone", "address", "state"), rows
+
+
 def link_table(links: Links) -> Table:
     """Return a row for each direction of a link."""
-    rows = [
-        (a, b, "cut" if way.cut else "open", _ms(way.delay_s), _ms(way.jitter_s), f"{way.loss * 100:g}%", str(way.mtu))
-        for (a, b), way in sorted(links.items())
-    ]
-    return ("from", "to", "state", "delay", "jitter", "loss", "mtu"), rows
+    rows = [(a, b, *_describe(way)) for (a, b), way in sorted(links.items())]
+    return ("from", "to", "state", "delay", "jitter", "loss", "mtu", "rate"), rows
 
 
 def tool_table(tools: Mapping[str, Path]) -> Table:
@@ -55,6 +60,7 @@ def document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[
                 "open_api_server": c.traffic.openings.api_server,
                 "load_balancer_delay_s": c.traffic.load_balancer_delay_s,
                 "routed_pods": c.traffic.routed_pods,
+                "nodes": [asdict(node) for node in c.nodes],
             }
             for c in clusters
         ],
@@ -67,10 +73,17 @@ def document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[
                 "loss": way.loss,
                 "mtu": way.mtu,
                 "cut": way.cut,
+                "bits_per_second": way.rate or None,
             }
             for (a, b), way in sorted(links.items())
         ],
     }
+
+
+def _describe(way: Link) -> tuple[str, ...]:
+    state = "cut" if way.cut else "open"
+    rate = format_rate(way.rate) if way.rate else "-"
+    return state, _ms(way.delay_s), _ms(way.jitter_s), f"{way.loss * 100:g}%", str(way.mtu), rate
 
 
 def _settings(traffic: settings.Settings) -> tuple[str, str, str]:

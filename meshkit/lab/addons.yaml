@@ -7,7 +7,7 @@ metadata:
     storageclass.kubernetes.io/is-default-class: "true"
 provisioner: meshkit.dev/lab
 reclaimPolicy: Delete
-volumeBindingMode: Immediate
+volumeBindingMode: $binding_mode
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -64,7 +64,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: coredns, namespace: kube-system}
 spec:
-  replicas: 1
+  replicas: $dns_replicas
   selector:
     matchLabels: {k8s-app: kube-dns}
   template:
@@ -75,7 +75,13 @@ spec:
       dnsPolicy: Default  # with ClusterFirst, the DNS server would use itself
       priorityClassName: system-cluster-critical
       tolerations:
-        - {operator: Exists}
+        - $toleration
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: topology.kubernetes.io/zone  # a single node has no zone
+              labelSelector:
+                matchLabels: {k8s-app: kube-dns}
       containers:
         - name: coredns
           image: $image

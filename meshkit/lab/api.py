@@ -9,27 +9,27 @@ from typing import Any
 
 from meshkit.errors import MeshkitError
 from meshkit.lab import pki
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 from meshkit.redaction.messages import shorten
 
 TIMEOUT_S = 10.0
 PORT = 6443
 
 
-def connect(node: Node, timeout_s: float = TIMEOUT_S) -> http.client.HTTPSConnection:
+def connect(cluster: Cluster, timeout_s: float = TIMEOUT_S) -> http.client.HTTPSConnection:
     """Return a connection to a cluster's API server that authenticates as administrator."""
-    folder = node.folder / "pki"
+    folder = cluster.folder / "pki"
     tls = ssl.create_default_context(cafile=str(folder / "ca.crt"))
     tls.load_cert_chain(folder / f"{pki.ADMIN}.crt", folder / f"{pki.ADMIN}.key")
-    return http.client.HTTPSConnection(node.address, PORT, context=tls, timeout=timeout_s)
+    return http.client.HTTPSConnection(cluster.address, PORT, context=tls, timeout=timeout_s)
 
 
-def request(node: Node, method: str, path: str, body: object = None, *, patch: str = "merge-patch+json") -> Any:
+def request(cluster: Cluster, method: str, path: str, body: object = None, *, patch: str = "merge-patch+json") -> Any:
     """Send a request to a cluster's API server. Return a JSON object as a dict, and any other response as text.
 
     Raise MeshkitError for an error status, and OSError or HTTPException if there is no response.
     """
-    connection = connect(node)
+    connection = connect(cluster)
     try:
         text = None if body is None else json.dumps(body)
         connection.request(method, path, text, {} if body is None else {"Content-Type": f"application/{patch}"})
@@ -40,12 +40,12 @@ def request(node: Node, method: str, path: str, body: object = None, *, patch: s
     if response.status >= http.client.BAD_REQUEST:
         detail = shorten(content.decode(errors="replace"), 500)
         raise MeshkitError(
-            f"{node.name}: API request failed with status {response.status}: {method} {path}", detail=detail
+            f"{cluster.name}: API request failed with status {response.status}: {method} {path}", detail=detail
         )
     return json.loads(content) if content.startswith(b"{") else content.decode()
 
 
-def apply(node: Node, manifest: dict[str, Any]) -> None:
+def apply(cluster: Cluster, manifest: dict[str, Any]) -> None:
     """Create or update a Kubernetes object with server-side apply."""
     version = manifest["apiVersion"]
     kind = manifest["kind"].lower()
@@ -53,13 +53,13 @@ def apply(node: Node, manifest: dict[str, Any]) -> None:
     root = f"/apis/{version}" if "/" in version else f"/api/{version}"
     namespace = f"/namespaces/{metadata['namespace']}" if "namespace" in metadata else ""
     path = f"{root}{namespace}/{kind}{'es' if kind.endswith('s') else 's'}/{metadata['name']}"
-    request(node, "PATCH", f"{path}?fieldManager=meshkit-lab&force=true", manifest, patch="apply-patch+yaml")
+    request(cluster, "PATCH", f"{path}?fieldManager=meshkit-lab&force=true", manifest, patch="apply-patch+yaml")
 
 
-def is_ready(node: Node) -> bool:
+def is_ready(cluster: Cluster) -> bool:
     """Return whether the API server is ready."""
     try:
-        request(node, "GET", "/readyz")
+        request(cluster, "GET", "/readyz")
     except (OSError, http.client.HTTPException, MeshkitError):
         return False
     return True

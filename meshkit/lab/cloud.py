@@ -14,31 +14,33 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.kubernetes import load_balancer_address
-from meshkit.lab import addons, api, mounts, watch
-from meshkit.lab.topology import Node
+from meshkit.lab import addons, api, cluster_registry, configs, mounts, watch
+from meshkit.lab.topology import Cluster
 
 NODE_PORTS = frozenset({("TCP", api.PORT), ("TCP", 10250)})
 """Ports of the API server and the kubelet. LoadBalancer Services with one of these ports get no address."""
+
+SELECTED_NODE = "volume.kubernetes.io/selected-node"
 
 Item = dict[str, Any]
 log = logging.getLogger("cloud")
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Run the controllers for Services and volumes. ``arguments`` contains the cluster's name and index."""
+    """Run the controllers for Services and volumes. ``arguments`` contains the cluster's name."""
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", stream=sys.stdout)
-    node = Node(arguments[0], int(arguments[1]))
+    cluster = cluster_registry.find(arguments[0])
     controllers = (
         ("/api/v1/services", assign_addresses),
         ("/api/v1/persistentvolumeclaims", create_volumes),
         ("/api/v1/persistentvolumes", delete_released_volumes),
     )
     for path, work in controllers:
-        threading.Thread(target=watch.follow, args=(node, path, partial(work, node))).start()
+        threading.Thread(target=watch.follow, args=(cluster, path, partial(work, cluster))).start()
 
 
-def assign_addresses(node: Node, services: Sequence[Item]) -> None:
-    """Assign the node's address to LoadBalancer Services. Skip Services whose ports are in use by another Service."""
+def assign_addresses(cluster: Cluster, services: Sequence[Item]) -> None:
+    """Assign the cluster's address to LoadBalancer Services. Skip Services whose ports another Service uses."""
     used = set(NODE_PORTS)
     balancers = [s for s in services if s["spec"].get("type") == "LoadBalancer"]
     for service in sorted(balancers, key=lambda s: (not load_balancer_address(s), s["metadata"]["creationTimestamp"])):
@@ -50,31 +52,35 @@ def assign_addresses(node: Node, services: Sequence[Item]) -> None:
             continue
         used |= ports
         if not load_balancer_address(service):
-            status = {"status": {"loadBalancer": {"ingress": [{"ip": node.address}]}}}
-            api.request(node, "PATCH", f"/api/v1/namespaces/{namespace}/services/{name}/status", status)
-            log.info("Service %s/%s got the address %s", namespace, name, node.address)
+            status = {"status": {"loadBalancer": {"ingress": [{"ip": cluster.address}]}}}
+            api.request(cluster, "PATCH", f"/api/v1/namespaces/{namespace}/services/{name}/status", status)
+            log.info("Service %s/%s got the address %s", namespace, name, cluster.address)
 
 
-def create_volumes(node: Node, claims: Sequence[Item]) -> None:
-    """Create a volume for each PersistentVolumeClaim without a volume."""
+def create_volumes(cluster: Cluster, claims: Sequence[Item]) -> None:
+    """Create a volume for each PersistentVolumeClaim without a volume, in the zone of its first pod."""
     for claim in _active(claims):
-        if not claim["spec"].get("volumeName"):
+        node = claim["metadata"].get("annotations", {}).get(SELECTED_NODE)
+        if not claim["spec"].get("volumeName") and (node or not cluster.has_zones):
             name = f"pvc-{claim['metadata']['uid']}"
-            folder = _volumes(node) / name
+            folder = _volumes(cluster) / name
             folder.mkdir(parents=True, exist_ok=True)
             # All users can write, because hostPath volumes ignore fsGroup and Consul runs as user 100.
             folder.chmod(0o777)
-            api.apply(node, _volume(name, folder, claim))
+            volume = _volume(name, folder, claim)
+            if cluster.has_zones:
+                volume["spec"]["nodeAffinity"] = _create_zone_affinity(cluster, node)
+            api.apply(cluster, volume)
             log.info("created volume %s", name)
 
 
-def delete_released_volumes(node: Node, volumes: Sequence[Item]) -> None:
+def delete_released_volumes(cluster: Cluster, volumes: Sequence[Item]) -> None:
     """Delete each volume and its data after the volume's PersistentVolumeClaim was deleted."""
     for volume in _active(volumes):
         if volume.get("status", {}).get("phase") == "Released":
             name = volume["metadata"]["name"]
-            mounts.delete(_volumes(node) / name)
-            api.request(node, "DELETE", f"/api/v1/persistentvolumes/{name}")
+            mounts.delete(_volumes(cluster) / name)
+            api.request(cluster, "DELETE", f"/api/v1/persistentvolumes/{name}")
             log.info("deleted volume %s", name)
 
 
@@ -106,8 +112,14 @@ def _volume(name: str, folder: Path, claim: Item) -> Item:
     return {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
 
 
-def _volumes(node: Node) -> Path:
-    return node.folder / "volumes"
+def _create_zone_affinity(cluster: Cluster, node: str) -> Item:
+    zone = api.request(cluster, "GET", f"/api/v1/nodes/{node}")["metadata"]["labels"].get(configs.ZONE_LABEL, "")
+    expression = {"key": configs.ZONE_LABEL, "operator": "In", "values": [zone]}
+    return {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}}
+
+
+def _volumes(cluster: Cluster) -> Path:
+    return cluster.folder / "volumes"
 
 
 if __name__ == "__main__":

@@ -6,25 +6,33 @@ A cluster is added before its start and removed after its deletion, so that a la
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.files import formats
-from meshkit.lab.topology import MAX_NODES, Node, lab_folder
+from meshkit.lab import places
+from meshkit.lab.topology import MAX_CLUSTERS, MAX_NODES, Cluster, lab_folder
+
+FORMAT_WITHOUT_ZONES = 1
+"""Format of a list in which each cluster has one node. Older releases can still use such a lab."""
 
 
-def list_clusters() -> tuple[Node, ...]:
+def list_clusters() -> tuple[Cluster, ...]:
     """Return all clusters, including clusters that are still starting, oldest first."""
     path = _file()
     with suppress(FileNotFoundError):
         formats.LAB.check(_format_file().read_bytes(), str(path))
     try:
         entries = json.loads(path.read_bytes())
-        nodes = tuple(Node(name, *(entry if isinstance(entry, list) else [entry])) for name, entry in entries.items())
-        if all(1 <= n.index <= MAX_NODES for n in nodes):
-            return nodes
+        clusters = tuple(
+            Cluster(name, *(entry if isinstance(entry, list) else [entry])) for name, entry in entries.items()
+        )
+        if all(1 <= c.index <= MAX_CLUSTERS and c.node_count in range(1, MAX_NODES + 1) for c in clusters):
+            return clusters
     except FileNotFoundError:
         return ()
     except (ValueError, TypeError, AttributeError, RecursionError):
@@ -34,60 +42,95 @@ def list_clusters() -> tuple[Node, ...]:
     )
 
 
-def find(name: str, hint: str = "") -> Node:
+def find(name: str, hint: str = "") -> Cluster:
     """Return the cluster with this name. Raise UsageError if the cluster does not exist."""
-    nodes = {n.name: n for n in list_clusters()}
-    if name not in nodes:
-        existing = f", only {', '.join(nodes)}" if nodes else ""
+    clusters = {c.name: c for c in list_clusters()}
+    if name not in clusters:
+        existing = f", only {', '.join(clusters)}" if clusters else ""
         hint = hint or f"start the cluster: meshkit lab up {name}"
         raise UsageError(f"the lab has no cluster {name!r}{existing}", hint=hint)
-    return nodes[name]
+    return clusters[name]
 
 
-def choose(names: Sequence[str], hint: str = "") -> tuple[Node, ...]:
+def choose(names: Sequence[str], hint: str = "") -> tuple[Cluster, ...]:
     """Return the clusters with these names (default: all). Raise UsageError if a cluster does not exist."""
     return tuple(find(name, hint) for name in dict.fromkeys(names)) or list_clusters()
 
 
-def allocate(names: Sequence[str], creator: str = "") -> tuple[Node, ...]:
-    """Return the clusters with these names, and add missing clusters to the list.
+def allocate(names: Sequence[str], creator: str = "", node_count: int | None = None) -> tuple[Cluster, ...]:
+    """Return the clusters with these names, and add missing clusters and nodes to the list.
 
-    Each new cluster gets the lowest free index. Raise UsageError if the lab already has MAX_NODES clusters.
+    Each new cluster gets the lowest free index. Raise UsageError if the lab already has MAX_CLUSTERS clusters.
     """
-    nodes = {n.name: n for n in list_clusters()}
+    clusters = {c.name: c for c in list_clusters()}
     for name in names:
-        if name not in nodes:
-            used = {n.index for n in nodes.values()}
-            free = next((i for i in range(1, MAX_NODES + 1) if i not in used), None)
+        if name not in clusters:
+            used = {c.index for c in clusters.values()}
+            free = next((i for i in range(1, MAX_CLUSTERS + 1) if i not in used), None)
             if free is None:
                 raise UsageError(
-                    f"the lab already has {MAX_NODES} clusters", hint="remove a cluster: meshkit lab down NAME"
+                    f"the lab already has {MAX_CLUSTERS} clusters", hint="remove a cluster: meshkit lab down NAME"
                 )
-            nodes[name] = Node(name, free, creator)
-    _save(tuple(nodes.values()))
-    return tuple(nodes[name] for name in names)
+            clusters[name] = Cluster(name, free, creator, node_count or 1)
+        elif node_count:
+            clusters[name] = _resize(clusters[name], node_count)
+    _check_names(tuple(clusters.values()))
+    _save(tuple(clusters.values()))
+    return tuple(clusters[name] for name in names)
 
 
-def remove(nodes: Sequence[Node]) -> tuple[Node, ...]:
+def _resize(cluster: Cluster, node_count: int) -> Cluster:
+    """Return a cluster with more nodes. Raise UsageError if the change would delete or replace a node."""
+    if node_count != cluster.node_count and (node_count < cluster.node_count or not cluster.has_zones):
+        raise UsageError(
+            f"can't change the number of nodes from {cluster.node_count} to {node_count}: "
+            "the lab only adds nodes, and only to clusters that have several",
+            hint="delete the cluster with its data, and start a new one: "
+            f"meshkit lab down {cluster.name} && meshkit lab up {cluster.name} --nodes {node_count}",
+            scope=cluster.name,
+        )
+    return replace(cluster, node_count=node_count)
+
+
+def _check_names(clusters: Sequence[Cluster]) -> None:
+    """Raise UsageError if a cluster has the name of another cluster's node or zone."""
+    counts = Counter(place.name for place in places.list_places(clusters))
+    for name, count in counts.items():
+        if count > 1:
+            raise UsageError(
+                f"{name} can't be both a cluster and a node or zone of {name.rpartition('-')[0]}",
+                hint="choose another name for the new cluster",
+            )
+
+
+def remove(clusters: Sequence[Cluster]) -> tuple[Cluster, ...]:
     """Remove clusters from the list and return the remaining clusters."""
-    left = tuple(n for n in list_clusters() if n not in nodes)
+    names = {c.name for c in clusters}
+    left = tuple(c for c in list_clusters() if c.name not in names)
     _save(left)
     return left
 
 
-def _save(nodes: Sequence[Node]) -> None:
+def _save(clusters: Sequence[Cluster]) -> None:
     """Write the list of clusters to its file. Delete the file if there are no clusters."""
     path = _file()
-    if not nodes:
+    if not clusters:
         path.unlink(missing_ok=True)
         _format_file().unlink(missing_ok=True)
         return
     path.parent.mkdir(parents=True, exist_ok=True)
-    entries = {n.name: [n.index, n.creator] if n.creator else n.index for n in nodes}
-    for file, content in ((_format_file(), formats.LAB.version), (path, entries)):
+    entries = {c.name: _create_entry(c) for c in clusters}
+    version = formats.LAB.version if any(c.has_zones for c in clusters) else FORMAT_WITHOUT_ZONES
+    for file, content in ((_format_file(), version), (path, entries)):
         partial = path.with_suffix(".partial")
         partial.write_text(json.dumps(content))
         partial.replace(file)
+
+
+def _create_entry(cluster: Cluster) -> object:
+    if cluster.has_zones:
+        return [cluster.index, cluster.creator, cluster.node_count]
+    return [cluster.index, cluster.creator] if cluster.creator else cluster.index
 
 
 def _format_file() -> Path:

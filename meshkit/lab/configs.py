@@ -1,4 +1,4 @@
-"""Create the command-line flags and configuration files of Kubernetes and containerd on a lab node."""
+"""Create the command-line flags and configuration files of Kubernetes and containerd in a lab cluster."""
 
 from __future__ import annotations
 
@@ -8,11 +8,14 @@ from pathlib import Path
 
 from meshkit.lab import cgroups, images, pki, toolchain
 from meshkit.lab.command import run
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster, Node
 from meshkit.model.federation import CONSUL_VERSION_LABEL
 
 DNS_HOST = "0.10"
 """Last two octets of the DNS Service's address."""
+
+ZONE_LABEL = "topology.kubernetes.io/zone"
+REGION_LABEL = "topology.kubernetes.io/region"
 
 _SINGLE_INSTANCE = ("--leader-elect=false", "--secure-port=0")
 """Flags for a controller that runs only once, and whose health and metrics nothing reads."""
@@ -38,9 +41,15 @@ def containerd_config(node: Node) -> Path:
     return node.folder / "containerd.toml"
 
 
-def dns_address(node: Node) -> str:
+def dns_address(cluster: Cluster) -> str:
     """Return the IP address of the DNS Service."""
-    return f"{node.service_prefix}.{DNS_HOST}"
+    return f"{cluster.service_prefix}.{DNS_HOST}"
+
+
+def get_labels(node: Node) -> dict[str, str]:
+    """Return the labels that the lab sets on a node."""
+    labels = {CONSUL_VERSION_LABEL: toolchain.get_consul_version()}
+    return labels | ({ZONE_LABEL: node.zone, REGION_LABEL: node.cluster.name} if node.zone else {})
 
 
 def write_containerd(node: Node) -> None:
@@ -64,14 +73,14 @@ def write_containerd(node: Node) -> None:
 def write_kubelet(node: Node) -> None:
     """Write the kubelet's configuration files. The configuration also works on machines with swap or cgroup v1."""
     (node.folder / "resolv.conf").write_text("nameserver 127.0.0.1\n")
-    folder = node.folder / "pki"
+    folder = pki.ensure_node(node)
     settings = {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "authentication": {
             "anonymous": {"enabled": False},
             "webhook": {"enabled": True},
-            "x509": {"clientCAFile": str(folder / "ca.crt")},
+            "x509": {"clientCAFile": str(node.cluster.folder / "pki" / "ca.crt")},
         },
         "authorization": {"mode": "Webhook"},
         # preflight takes a provider ID as a sign that the cluster supports load balancers.
@@ -82,7 +91,7 @@ def write_kubelet(node: Node) -> None:
         "failSwapOn": False,
         "failCgroupV1": False,
         "protectKernelDefaults": True,  # see isolation.py
-        "clusterDNS": [dns_address(node)],
+        "clusterDNS": [dns_address(node.cluster)],
         "clusterDomain": "cluster.local",
         "containerRuntimeEndpoint": f"unix://{containerd_socket(node)}",
         "tlsCertFile": str(folder / "node.crt"),
@@ -102,9 +111,9 @@ def write_kubelet(node: Node) -> None:
     (node.folder / "kubelet.json").write_text(json.dumps(settings, indent=1))
 
 
-def _etcd(node: Node) -> list[str]:
+def _etcd(cluster: Cluster) -> list[str]:
     return [
-        f"--data-dir={node.folder / 'etcd'}",
+        f"--data-dir={cluster.folder / 'etcd'}",
         "--listen-client-urls=http://127.0.0.1:2379",
         "--advertise-client-urls=http://127.0.0.1:2379",
         "--listen-peer-urls=http://127.0.0.1:2380",
@@ -113,13 +122,13 @@ def _etcd(node: Node) -> list[str]:
     ]
 
 
-def _apiserver(node: Node) -> list[str]:
-    keys = node.folder / "pki"
+def _apiserver(cluster: Cluster) -> list[str]:
+    keys = cluster.folder / "pki"
     return [
         "--etcd-servers=http://127.0.0.1:2379",
-        f"--service-cluster-ip-range={node.service_cidr}",
+        f"--service-cluster-ip-range={cluster.service_cidr}",
         "--secure-port=6443",
-        f"--advertise-address={node.address}",
+        f"--advertise-address={cluster.address}",
         f"--tls-cert-file={keys / 'api.crt'}",
         f"--tls-private-key-file={keys / 'api.key'}",
         f"--client-ca-file={keys / 'ca.crt'}",
@@ -132,6 +141,8 @@ def _apiserver(node: Node) -> list[str]:
         f"--kubelet-client-key={keys / 'admin.key'}",
         "--kubelet-preferred-address-types=InternalIP",
         "--allow-privileged=true",
+        # Without a node in its namespace, the API server can't use the cluster IPs of webhooks.
+        *(["--enable-aggregator-routing=true"] if cluster.has_zones else []),
         # A lab has few clients, and nothing reads these metrics.
         "--enable-priority-and-fairness=false",
         "--etcd-count-metric-poll-period=0",
@@ -139,13 +150,13 @@ def _apiserver(node: Node) -> list[str]:
     ]
 
 
-def _controller_manager(node: Node) -> list[str]:
-    keys = node.folder / "pki"
+def _controller_manager(cluster: Cluster) -> list[str]:
+    keys = cluster.folder / "pki"
     return [
-        f"--kubeconfig={pki.write_kubeconfig(node, pki.ADMIN)}",
+        f"--kubeconfig={pki.write_kubeconfig(cluster)}",
         f"--service-account-private-key-file={keys / 'sa.key'}",
         f"--root-ca-file={keys / 'ca.crt'}",
-        f"--cluster-cidr={node.pod_cidr}",
+        f"--cluster-cidr={cluster.pod_cidr}",
         "--allocate-node-cidrs=true",
         f"--cluster-signing-cert-file={keys / 'ca.crt'}",
         f"--cluster-signing-key-file={keys / 'ca.key'}",
@@ -153,56 +164,56 @@ def _controller_manager(node: Node) -> list[str]:
         # All controllers share one client, which the default of 20 requests per second would slow down.
         "--kube-api-qps=200",
         "--kube-api-burst=400",
-        "--node-monitor-grace-period=10m",  # a busy machine must not make the only node unready
+        # A busy machine must not make the only node unready.
+        *([] if cluster.has_zones else ["--node-monitor-grace-period=10m"]),
     ]
 
 
-def _scheduler(node: Node) -> list[str]:
-    return [f"--kubeconfig={pki.write_kubeconfig(node, pki.ADMIN)}", *_SINGLE_INSTANCE]
+def _scheduler(cluster: Cluster) -> list[str]:
+    return [f"--kubeconfig={pki.write_kubeconfig(cluster)}", *_SINGLE_INSTANCE]
 
 
 def _kubelet(node: Node) -> list[str]:
     return [
         f"--config={node.folder / 'kubelet.json'}",
-        f"--kubeconfig={pki.write_kubeconfig(node, pki.NODE)}",
+        f"--kubeconfig={pki.write_node_kubeconfig(node)}",
         f"--root-dir={node.folder / 'kubelet'}",
         f"--hostname-override={node.name}",
         f"--node-ip={node.address}",
-        f"--node-labels={CONSUL_VERSION_LABEL}={toolchain.get_consul_version()}",
+        f"--node-labels={','.join(f'{key}={value}' for key, value in get_labels(node).items())}",
         "--housekeeping-interval=5m",  # nothing reads the containers' statistics
     ]
 
 
 def _proxy(node: Node) -> list[str]:
     return [
-        f"--kubeconfig={pki.write_kubeconfig(node, pki.ADMIN)}",
+        f"--kubeconfig={pki.write_kubeconfig(node.cluster)}",
         f"--hostname-override={node.name}",
-        f"--cluster-cidr={node.pod_cidr}",
+        f"--cluster-cidr={node.cluster.pod_cidr}",
         "--proxy-mode=iptables",
         "--conntrack-max-per-core=0",  # the limit applies to the whole machine, so don't change it
         "--iptables-min-sync-period=100ms",
     ]
 
 
-FLAGS: Mapping[str, Callable[[Node], list[str]]] = {
+CONTROL_PLANE_FLAGS: Mapping[str, Callable[[Cluster], list[str]]] = {
     "etcd": _etcd,
     "kube-apiserver": _apiserver,
     "kube-controller-manager": _controller_manager,
     "kube-scheduler": _scheduler,
-    "kubelet": _kubelet,
-    "kube-proxy": _proxy,
 }
-"""A function for each Kubernetes component that returns its command-line flags."""
+"""A function for each component of the control plane that returns its command-line flags."""
+
+NODE_FLAGS: Mapping[str, Callable[[Node], list[str]]] = {"kubelet": _kubelet, "kube-proxy": _proxy}
 
 
 def _pod_network(node: Node) -> dict[str, object]:
-    first = node.pod_cidr.replace("/16", "/24")
-    ranges = [[{"subnet": first}]]
+    ranges = [[{"subnet": node.pod_cidr}]]
     bridge = {
         "type": "bridge",
         "bridge": "cni0",
         "isGateway": True,
-        "ipMasq": True,
+        "ipMasq": not node.cluster.has_zones,  # it would also hide the addresses of pods from other nodes
         "hairpinMode": True,
         "ipam": {
             "type": "host-local",

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-import fcntl
 import time
-import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
 
 from meshkit.errors import CombinedError, MeshkitError, UsageError
-from meshkit.events import Finished, Note, Observer, Progress, Started, ignore
+from meshkit.events import Finished, Observer, Progress, Started, ignore
 from meshkit.lab import (
     archive,
+    cluster,
     cluster_registry,
+    containerd,
     images,
     isolation,
     kubeconfig,
@@ -24,13 +24,15 @@ from meshkit.lab import (
     network,
     node,
     pki,
+    places,
     preflight,
     toolchain,
     waiting,
     wan,
 )
 from meshkit.lab.command import processes
-from meshkit.lab.topology import Node, check_name, lab_folder
+from meshkit.lab.locks import locked
+from meshkit.lab.topology import MAX_NODES, Cluster, check_name, lab_folder
 from meshkit.lab.traffic import settings
 
 UP_EXPECTED_S = 20.0
@@ -39,8 +41,16 @@ LOAD_EXPECTED_S = 10.0
 KUBECONFIG_PATHS = "kubeconfig-files"
 UNCHANGED = wan.LinkChange()
 SAME_SETTINGS = settings.SettingsChange()
-LOCK = Path("/run/meshkit-lab.lock")
-"""Lock file that all labs on a machine share, because the labs use the same addresses and interface names."""
+
+
+@dataclass(frozen=True)
+class NodeStatus:
+    """The state of a lab node: running, stopped by the user, or failed. A single node has no zone."""
+
+    name: str
+    zone: str
+    address: str
+    state: node.State
 
 
 @dataclass(frozen=True)
@@ -53,20 +63,22 @@ class ClusterStatus:
     processes: int
     logs: Path
     traffic: settings.Settings = field(default_factory=settings.Settings)
+    nodes: tuple[NodeStatus, ...] = ()
 
 
-def up(
+def up(  # noqa: PLR0913 - independent settings with defaults
     names: Sequence[str],
     change: wan.LinkChange = UNCHANGED,
     observe: Observer = ignore,
     *,
     creator: str = "",
     traffic: settings.SettingsChange = SAME_SETTINGS,
-) -> tuple[Node, ...]:
+    node_count: int | None = None,
+) -> tuple[Cluster, ...]:
     """Start lab clusters, connect the clusters with the emulated WAN, and add their contexts to the kubeconfig.
 
     Running clusters don't restart. ``change`` sets properties of new links and of the links between the named clusters.
-    ``traffic`` changes the firewall and the load balancers of the named clusters.
+    ``traffic`` changes the firewall and the load balancers of the named clusters. ``node_count`` can add nodes.
     """
     if len(set(names)) != len(names):
         raise UsageError(
@@ -74,41 +86,49 @@ def up(
         )
     for name in names:
         check_name(name)
+    if node_count is not None and not 1 <= node_count <= MAX_NODES:
+        raise UsageError(
+            f"invalid number of nodes: {node_count}",
+            hint=f"use a number from 1 to {MAX_NODES}: meshkit lab up {' '.join(names)} --nodes 3",
+        )
     preflight.require_linux()
     if not _all_run(names):
         preflight.check(needs_tools=bool(toolchain.missing()))
     for name in names:
         kubeconfig.check_conflict(name)
-        traffic.check(name, _read_settings(Node(name, 0)))
+        traffic.check(name, _read_settings(Cluster(name, 0)))
     toolchain.install_all(observe)
     archives = images.build_all(observe)
-    with _locked(names, observe) as shared_parts:
+    with locked(names, observe) as shared_parts:
         with shared_parts():
-            nodes = cluster_registry.allocate(names, creator)
+            clusters = cluster_registry.allocate(names, creator, node_count)
             isolation.make_folders()
-            _connect(nodes, change)
-        _each(nodes, lambda n: _up(n, archives, traffic, observe))
-        for n in nodes:
-            _add_context(n)
-    return nodes
+            _connect(clusters, change)
+        _each(clusters, lambda c: _up(c, archives, traffic, observe))
+        for c in clusters:
+            _add_context(c)
+        if any(c.has_zones for c in clusters):
+            with shared_parts():
+                reconnect()
+    return clusters
 
 
 def down(names: Sequence[str] = (), observe: Observer = ignore) -> tuple[str, ...]:
     """Delete lab clusters (default: all) and return their names."""
     preflight.require_root()
-    with _locked(names or [n.name for n in cluster_registry.list_clusters()], observe) as shared_parts:
+    with locked(names or [c.name for c in cluster_registry.list_clusters()], observe) as shared_parts:
         chosen = cluster_registry.choose(names, "name only clusters that exist. To list them, run: meshkit lab status")
-        for n in chosen:
-            mounts.check(n.folder)
+        for c in chosen:
+            mounts.check(c.folder)
         with shared_parts():
             _disconnect(chosen)
-        _each(chosen, lambda n: _down(n, observe))
+        _each(chosen, lambda c: _down(c, observe))
         with shared_parts():
             if not cluster_registry.remove(chosen):
-                node.down(node.IMAGES)
+                cluster.down(containerd.IMAGES.cluster)
                 isolation.remove_folders()
                 _remove_empty_folders()
-    return tuple(n.name for n in chosen)
+    return tuple(c.name for c in chosen)
 
 
 def load(files: Sequence[Path], names: Sequence[str] = (), observe: Observer = ignore) -> tuple[str, ...]:
@@ -118,41 +138,54 @@ def load(files: Sequence[Path], names: Sequence[str] = (), observe: Observer = i
     """
     preflight.require_root()
     archives = [archive.read(path) for path in files]
-    with _locked(names or [n.name for n in cluster_registry.list_clusters()], observe):
-        nodes = cluster_registry.choose(names)
-        if not nodes:
+    with locked(names or [c.name for c in cluster_registry.list_clusters()], observe):
+        clusters = cluster_registry.choose(names)
+        if not clusters:
             raise UsageError(
                 "can't import images: the lab has no clusters", hint="start clusters: meshkit lab up aks eks"
             )
-        for n in nodes:
-            if not node.is_running(n):
+        for c in clusters:
+            if not cluster.is_running(c):
                 raise MeshkitError(
                     "can't import images: the cluster is not running",
-                    hint=f"start the cluster: meshkit lab up {n.name}",
-                    scope=n.name,
+                    hint=f"start the cluster: meshkit lab up {c.name}",
+                    scope=c.name,
                 )
-        _each(nodes, lambda n: _load(n, archives, observe))
+            if stopped := " ".join(each.name for each in c.nodes if node.is_stopped(each)):
+                raise MeshkitError(
+                    "can't import images: a node is stopped, and would lack them later",
+                    hint=f"start the stopped nodes: meshkit lab start {stopped}",
+                    scope=c.name,
+                )
+        _each(clusters, lambda c: _load(c, archives, observe))
     return tuple(dict.fromkeys(name for file in archives for name in file.images.values()))
 
 
 def status() -> tuple[ClusterStatus, ...]:
     """Return the state of all lab clusters."""
     preflight.require_root()
-    nodes = cluster_registry.list_clusters()
-    with ThreadPoolExecutor(max(len(nodes), 1)) as pool:
-        ready = list(pool.map(node.is_running, nodes))
-    return tuple(
-        ClusterStatus(n.name, n.address, is_ready, len(processes(n.name)), n.folder / "log", _read_settings(n))
-        for n, is_ready in zip(nodes, ready, strict=True)
-    )
+    clusters = cluster_registry.list_clusters()
+    with ThreadPoolExecutor(max(len(clusters), 1)) as pool:
+        ready = list(pool.map(cluster.is_running, clusters))
+    return tuple(_read_status(c, is_ready=is_ready) for c, is_ready in zip(clusters, ready, strict=True))
 
 
-def pair(a: str, b: str) -> tuple[Node, Node]:
-    """Return the two lab clusters with these names. Raise UsageError if the names are equal or a cluster is missing."""
+def pair(a: str, b: str | None) -> tuple[places.Place, places.Place | None]:
+    """Return the ends of a link: clusters, zones or nodes. Raise UsageError if the lab has no such link."""
     preflight.require_root()
-    if a == b:
-        raise UsageError("a link needs two different clusters", hint="pass two names: meshkit lab link aks eks")
-    return cluster_registry.find(a), cluster_registry.find(b)
+    clusters = cluster_registry.list_clusters()
+    first = places.find(a, clusters)
+    second = None if b in {None, places.EVERYTHING} else places.find(str(b), clusters)
+    places.check_link(first, second)
+    if wan.is_outdated():
+        with locked((), ignore) as shared_parts, shared_parts():
+            reconnect()
+    return first, second
+
+
+def reconnect() -> None:
+    """Update the emulated WAN, for example after a node got a new network namespace. Lock the shared parts first."""
+    wan.start(_joinable(cluster_registry.list_clusters()), wan.Link())
 
 
 def install_tools(observe: Observer = ignore, *, download: bool | None = None) -> None:
@@ -162,93 +195,100 @@ def install_tools(observe: Observer = ignore, *, download: bool | None = None) -
     images.build_all(observe)
 
 
-def _connect(nodes: Sequence[Node], change: wan.LinkChange) -> None:
-    """Create the nodes' networks, and connect the nodes to the emulated WAN."""
-    for n in nodes:
-        network.up(n)
-    wan.start(_joinable(cluster_registry.list_clusters()), change.applied(wan.Link()), required=nodes)
+def _connect(clusters: Sequence[Cluster], change: wan.LinkChange) -> None:
+    """Create the clusters' networks, and connect the clusters to the emulated WAN."""
+    for c in clusters:
+        network.up(c)
+    wan.start(_joinable(cluster_registry.list_clusters()), change.applied(wan.Link()), required=clusters)
     if change != UNCHANGED:
-        for a, b in combinations(nodes, 2):
+        for a, b in combinations(clusters, 2):
             wan.set_link(a, b, change)
 
 
-def _disconnect(nodes: Sequence[Node]) -> None:
-    """Delete the nodes' networks, and stop the emulated WAN if no other clusters are left."""
-    left = [n for n in cluster_registry.list_clusters() if n not in nodes]
+def _disconnect(clusters: Sequence[Cluster]) -> None:
+    """Delete the clusters' networks, and stop the emulated WAN if no other clusters are left."""
+    left = [c for c in cluster_registry.list_clusters() if c not in clusters]
     if left:
         wan.start(_joinable(left), wan.Link())
     else:
         wan.stop()
-    for n in nodes:
-        network.down(n)
+    for c in clusters:
+        network.down(c)
 
 
-def _joinable(nodes: Sequence[Node]) -> list[Node]:
-    """Return the nodes whose network namespace exists."""
-    return [n for n in nodes if network.exists(n)]
+def _joinable(clusters: Sequence[Cluster]) -> list[Cluster]:
+    """Return the clusters whose network namespace exists."""
+    return [c for c in clusters if network.exists(c)]
 
 
 def _all_run(names: Sequence[str]) -> bool:
-    known = {n.name: n for n in cluster_registry.list_clusters()}
-    return all(name in known and node.is_running(known[name]) for name in names)
+    known = {c.name: c for c in cluster_registry.list_clusters()}
+    return all(name in known and cluster.is_running(known[name]) for name in names)
 
 
-def _read_settings(n: Node) -> settings.Settings:
-    return settings.read(settings.desired_file(n))
+def _read_status(c: Cluster, *, is_ready: bool) -> ClusterStatus:
+    nodes = tuple(NodeStatus(each.name, each.zone, each.address, node.read_state(each)) for each in c.nodes)
+    count = sum(len(processes(name)) for name in {c.name, *(each.name for each in c.nodes)})
+    return ClusterStatus(c.name, c.address, is_ready, count, c.folder / "log", _read_settings(c), nodes)
 
 
-def _up(n: Node, archives: Sequence[Path], traffic: settings.SettingsChange, observe: Observer) -> None:
+def _read_settings(c: Cluster) -> settings.Settings:
+    return settings.read(settings.desired_file(c))
+
+
+def _up(c: Cluster, archives: Sequence[Path], traffic: settings.SettingsChange, observe: Observer) -> None:
     begin = time.monotonic()
-    observe(Started(node.TASK, n.name, UP_EXPECTED_S))
-    started = node.up(n, archives, observe)
-    configured = node.configure(n, traffic)
+    observe(Started(cluster.TASK, c.name, UP_EXPECTED_S))
+    started = cluster.up(c, archives, observe)
+    configured = cluster.configure(c, traffic)
     text = "changed the settings of the running cluster" if configured else "the cluster was already running"
-    text = f"ready at {n.address}" if started else text
-    observe(Finished(node.TASK, time.monotonic() - begin, n.name, changed=started or configured, text=text))
+    text = f"ready at {c.address}" if started else text
+    observe(Finished(cluster.TASK, time.monotonic() - begin, c.name, changed=started or configured, text=text))
 
 
-def _down(n: Node, observe: Observer) -> None:
+def _down(c: Cluster, observe: Observer) -> None:
     begin = time.monotonic()
-    observe(Started("delete cluster", n.name, DOWN_EXPECTED_S))
-    for path in {*kubeconfig.files(), *_read_kubeconfig_paths(n)}:
-        kubeconfig.remove(path, n.name)
-    node.down(n)
-    observe(Finished("delete cluster", time.monotonic() - begin, n.name, text="deleted"))
+    observe(Started("delete cluster", c.name, DOWN_EXPECTED_S))
+    for path in {*kubeconfig.files(), *_read_kubeconfig_paths(c)}:
+        kubeconfig.remove(path, c.name)
+    cluster.down(c)
+    observe(Finished("delete cluster", time.monotonic() - begin, c.name, text="deleted"))
 
 
-def _load(n: Node, archives: Sequence[archive.ImageArchive], observe: Observer) -> None:
+def _load(c: Cluster, archives: Sequence[archive.ImageArchive], observe: Observer) -> None:
     begin = time.monotonic()
-    observe(Started("import images", n.name, LOAD_EXPECTED_S * len(archives)))
+    observe(Started("import images", c.name, LOAD_EXPECTED_S * len(archives)))
     for file in archives:
-        observe(Progress("import images", f"importing {', '.join(file.images.values())}", n.name))
-        node.load(n, file)
+        observe(Progress("import images", f"importing {', '.join(file.images.values())}", c.name))
+        for each in c.nodes:
+            containerd.load(each, file)
     count = sum(len(file.images) for file in archives)
     text = "1 image" if count == 1 else f"{count} images"
-    observe(Finished("import images", time.monotonic() - begin, n.name, text=text))
+    observe(Finished("import images", time.monotonic() - begin, c.name, text=text))
 
 
-def _add_context(n: Node) -> None:
+def _add_context(c: Cluster) -> None:
     """Add a cluster's context to the kubeconfig, and record the kubeconfig's path for ``down``."""
     # "down" may run with another KUBECONFIG.
     path = kubeconfig.default_file()
-    paths = {*_read_kubeconfig_paths(n), path.absolute()}
-    (n.folder / KUBECONFIG_PATHS).write_text("".join(f"{file}\n" for file in paths))
-    kubeconfig.merge(path, pki.kubeconfig(n, pki.ADMIN))
+    paths = {*_read_kubeconfig_paths(c), path.absolute()}
+    (c.folder / KUBECONFIG_PATHS).write_text("".join(f"{file}\n" for file in paths))
+    kubeconfig.merge(path, pki.kubeconfig(c))
 
 
-def _read_kubeconfig_paths(n: Node) -> frozenset[Path]:
+def _read_kubeconfig_paths(c: Cluster) -> frozenset[Path]:
     try:
-        return frozenset(Path(line) for line in (n.folder / KUBECONFIG_PATHS).read_text().splitlines())
+        return frozenset(Path(line) for line in (c.folder / KUBECONFIG_PATHS).read_text().splitlines())
     except FileNotFoundError:
         return frozenset()
 
 
-def _each(nodes: Sequence[Node], work: Callable[[Node], None]) -> None:
-    """Call ``work`` for all nodes at the same time, and raise all errors together."""
+def _each(clusters: Sequence[Cluster], work: Callable[[Cluster], None]) -> None:
+    """Call ``work`` for all clusters at the same time, and raise all errors together."""
     errors: list[MeshkitError] = []
-    with ThreadPoolExecutor(max(len(nodes), 1)) as pool:
+    with ThreadPoolExecutor(max(len(clusters), 1)) as pool:
         try:
-            for future in [pool.submit(work, n) for n in nodes]:
+            for future in [pool.submit(work, c) for c in clusters]:
                 try:
                     future.result()
                 except MeshkitError as error:
@@ -260,31 +300,6 @@ def _each(nodes: Sequence[Node], work: Callable[[Node], None]) -> None:
         raise errors[0]
     if errors:
         raise CombinedError(f"the command failed for {len(errors)} lab clusters", tuple(errors))
-
-
-@contextmanager
-def _locked(names: Sequence[str], observe: Observer) -> Iterator[Callable[[], AbstractContextManager[None]]]:
-    """Prevent other commands from changing clusters. Yield a function that locks the parts that all clusters share.
-
-    For each cluster, lock one byte of the lock file. A checksum of the cluster's name selects the byte.
-    """
-    with LOCK.open("w") as file:
-        for byte in sorted({zlib.crc32(name.encode()) for name in names}):
-            try:
-                fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, byte)
-            except OSError:
-                observe(Note("waiting for another lab command that changes the same cluster"))
-                fcntl.lockf(file, fcntl.LOCK_EX, 1, byte)
-
-        @contextmanager
-        def shared_parts() -> Iterator[None]:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            try:
-                yield
-            finally:
-                fcntl.flock(file, fcntl.LOCK_UN)
-
-        yield shared_parts
 
 
 def _remove_empty_folders() -> None:

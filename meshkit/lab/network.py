@@ -1,7 +1,7 @@
-"""Create a network namespace for a lab node, and a link between the namespace and this machine.
+"""Create the network namespaces of a lab cluster and its nodes, and link the cluster with this machine.
 
 Traffic to other clusters uses the emulated WAN (``meshkit.lab.wan``) instead of this link. Clusters have no internet
-access, because the namespace has no default route.
+access, because a cluster's namespace has no default route.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from meshkit.errors import MeshkitError
 from meshkit.lab.command import run
-from meshkit.lab.topology import HOST_ADDRESS, Node
+from meshkit.lab.topology import HOST_ADDRESS, Cluster, Node
 
 NAMESPACES = Path("/run/netns")
 BRIDGE_SETTINGS = Path("/proc/sys/net/bridge")
@@ -24,51 +24,104 @@ SETTINGS = (
     "net.ipv4.conf.all.rp_filter=0",
     "net.ipv4.conf.default.rp_filter=0",
 )
+DIRECT = ("onlink", "metric", "100")
+"""End of the routes between a node and its cluster. Routes through the emulated WAN have a lower metric."""
+
+POWER_OFF = """table ip meshkit_power {
+  chain in { type filter hook prerouting priority -500; policy drop; }
+  chain out { type filter hook postrouting priority -500; policy drop; }
+}
+"""
 
 
-def up(node: Node) -> None:
-    """Create a node's network namespace and its link to this machine, unless both exist."""
+def up(cluster: Cluster) -> None:
+    """Create a cluster's network namespace and its link to this machine, unless both exist."""
     _load_bridge_filter()
-    link = host_interface(node)
-    if not exists(node):
-        run("ip", "netns", "add", node.namespace)
+    link = host_interface(cluster)
+    if not exists(cluster):
+        run("ip", "netns", "add", cluster.namespace)
     if not _link_exists(link):
-        run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", node.namespace)
-    inside = ("ip", "-n", node.namespace)
-    run(*inside, "link", "set", "lo", "up")
-    run(*inside, "address", "replace", f"{node.address}/32", "dev", "eth0")
-    run(*inside, "link", "set", "eth0", "up")
-    run(*inside, "route", "replace", f"{HOST_ADDRESS}/32", "dev", "eth0", "src", node.address)
+        run("ip", "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", cluster.namespace)
+    inside = ("ip", "-n", cluster.namespace)
+    _configure(cluster)
+    run(*inside, "route", "replace", f"{HOST_ADDRESS}/32", "dev", "eth0", "src", cluster.address)
     # Without a route, Linux doesn't apply the iptables rules for Services, and the API server can't call webhooks.
-    run(*inside, "route", "replace", node.service_cidr, "dev", "eth0", "src", node.address)
+    run(*inside, "route", "replace", cluster.service_cidr, "dev", "eth0", "src", cluster.address)
     run("ip", "address", "replace", f"{HOST_ADDRESS}/32", "dev", link)
     run("ip", "link", "set", link, "up")
-    run("ip", "route", "replace", f"{node.address}/32", "dev", link, "src", HOST_ADDRESS)
-    run(*enter(node), "sysctl", "-qw", *SETTINGS)
+    run("ip", "route", "replace", f"{cluster.address}/32", "dev", link, "src", HOST_ADDRESS)
+    if cluster.has_zones:
+        run(
+            "ip",
+            "route",
+            "replace",
+            cluster.node_cidr,
+            "via",
+            cluster.address,
+            "dev",
+            link,
+            "src",
+            HOST_ADDRESS,
+            *DIRECT,
+        )
 
 
-def down(node: Node) -> None:
-    """Delete a node's network namespace and its link to this machine."""
-    if _link_exists(host_interface(node)):
-        run("ip", "link", "delete", host_interface(node))
+def down(cluster: Cluster) -> None:
+    """Delete the network namespaces of a cluster and its nodes, and the link to this machine."""
+    if _link_exists(host_interface(cluster)):
+        run("ip", "link", "delete", host_interface(cluster))
+    places: list[Cluster | Node] = [*cluster.nodes, cluster]
+    for place in places:
+        if exists(place):
+            run("ip", "netns", "delete", place.namespace)
+
+
+def recreate(node: Node) -> None:
+    """Give one of several nodes a new network namespace, without the connections and rules of its last start."""
+    cluster = node.cluster
+    router = ("ip", "-n", cluster.namespace)
+    link = f"node{node.number}"
+    run(*router, "link", "delete", link, check=False)
     if exists(node):
         run("ip", "netns", "delete", node.namespace)
+    run("ip", "netns", "add", node.namespace)
+    run(*router, "link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", node.namespace)
+    run(*router, "address", "add", f"{cluster.address}/32", "dev", link)
+    run(*router, "link", "set", link, "up")
+    _configure(node)
+    run("ip", "-n", node.namespace, "route", "add", "default", "via", cluster.address, "dev", "eth0", *DIRECT)
+    for addresses in (node.address, node.pod_cidr):
+        run(*router, "route", "add", addresses, "via", node.address, "dev", link, *DIRECT)
 
 
-def exists(node: Node) -> bool:
-    """Return whether a node's network namespace exists."""
-    return (NAMESPACES / node.namespace).exists()
+def silence(node: Node) -> None:
+    """Drop all packets of a node, so that its peers get neither resets nor ICMP errors."""
+    if exists(node):
+        run(*enter(node), "nft", "--file", "-", text=POWER_OFF)
 
 
-def enter(node: Node) -> tuple[str, ...]:
-    """Return a prefix that runs a command in a node's network namespace."""
-    return "nsenter", f"--net={NAMESPACES / node.namespace}", "--"
+def exists(place: Cluster | Node) -> bool:
+    """Return whether the network namespace of a cluster or a node exists."""
+    return (NAMESPACES / place.namespace).exists()
 
 
-def host_interface(node: Node) -> str:
-    """Return the name of the network interface that connects this machine to a node."""
+def enter(place: Cluster | Node) -> tuple[str, ...]:
+    """Return a prefix that runs a command in the network namespace of a cluster or a node."""
+    return "nsenter", f"--net={NAMESPACES / place.namespace}", "--"
+
+
+def host_interface(cluster: Cluster) -> str:
+    """Return the name of the network interface that connects this machine to a cluster."""
     # Linux allows only 15 characters, so a cluster's name may be too long.
-    return f"meshkit{node.index}"
+    return f"meshkit{cluster.index}"
+
+
+def _configure(place: Cluster | Node) -> None:
+    inside = ("ip", "-n", place.namespace)
+    run(*inside, "link", "set", "lo", "up")
+    run(*inside, "address", "replace", f"{place.address}/32", "dev", "eth0")
+    run(*inside, "link", "set", "eth0", "up")
+    run(*enter(place), "sysctl", "-qw", *SETTINGS)
 
 
 def _load_bridge_filter() -> None:

@@ -5,29 +5,29 @@ from __future__ import annotations
 import base64
 import ipaddress
 import json
-import os
+import tempfile
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import cast
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster, Node
 
 VALIDITY = timedelta(days=365)
 CA_VALIDITY = timedelta(days=3650)
 SKEW = timedelta(minutes=5)
-PRIVATE = 0o600
 ADMIN = "admin"
 NODE = "node"
 
 
-def ensure(node: Node) -> Path:
+def ensure(cluster: Cluster) -> Path:
     """Create a cluster's certificates and keys, unless their folder exists, and return the folder."""
-    folder = node.folder / "pki"
+    folder = cluster.folder / "pki"
     if folder.exists():
         return folder
     partial = folder.with_name("pki.partial")
@@ -35,65 +35,94 @@ def ensure(node: Node) -> Path:
         old.unlink()
     partial.mkdir(parents=True, exist_ok=True)
     partial.chmod(0o700)
-    _write_certificates(node, partial)
+    _write_certificates(cluster, partial)
     partial.rename(folder)
     return folder
 
 
-def kubeconfig(node: Node, user: str) -> dict[str, object]:
-    """Return a kubeconfig for a cluster with embedded certificates. ``user`` is ADMIN or NODE."""
+def ensure_node(node: Node) -> Path:
+    """Create a node's certificate and key unless they exist, and return their folder. Call ``ensure`` first."""
     folder = node.folder / "pki"
+    if not (folder / f"{NODE}.crt").exists():
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        subject = _name(f"system:node:{node.name}", "system:nodes")
+        _issue(node.cluster.folder / "pki", folder / NODE, subject, (node.name, node.address))
+    return folder
 
-    def data(name: str) -> str:
-        return base64.b64encode((folder / name).read_bytes()).decode()
 
-    name = node.name
-    cluster = {"server": f"https://{node.address}:6443", "certificate-authority-data": data("ca.crt")}
-    credentials = {"client-certificate-data": data(f"{user}.crt"), "client-key-data": data(f"{user}.key")}
+def kubeconfig(cluster: Cluster) -> dict[str, object]:
+    """Return the administrator's kubeconfig for a cluster, with embedded certificates."""
+    return _create_kubeconfig(cluster, cluster.folder / "pki" / ADMIN)
+
+
+def write_kubeconfig(cluster: Cluster) -> Path:
+    """Write the administrator's kubeconfig for the cluster's own components, and return its path."""
+    path = cluster.folder / f"{ADMIN}.kubeconfig"
+    _write(path, json.dumps(kubeconfig(cluster)).encode())
+    return path
+
+
+def write_node_kubeconfig(node: Node) -> Path:
+    """Write the kubeconfig of a node's kubelet, and return its path."""
+    path = node.folder / f"{NODE}.kubeconfig"
+    _write(path, json.dumps(_create_kubeconfig(node.cluster, ensure_node(node) / NODE)).encode())
+    return path
+
+
+def _create_kubeconfig(cluster: Cluster, user: Path) -> dict[str, object]:
+    """Return a kubeconfig. ``user`` is the path of the certificate and the key without their suffixes."""
+
+    def data(path: Path) -> str:
+        return base64.b64encode(path.read_bytes()).decode()
+
+    name = cluster.name
+    authority = data(cluster.folder / "pki" / "ca.crt")
+    server = {"server": f"https://{cluster.address}:6443", "certificate-authority-data": authority}
+    credentials = {
+        "client-certificate-data": data(user.with_suffix(".crt")),
+        "client-key-data": data(user.with_suffix(".key")),
+    }
     return {
         "apiVersion": "v1",
         "kind": "Config",
-        "clusters": [{"name": name, "cluster": cluster}],
+        "clusters": [{"name": name, "cluster": server}],
         "users": [{"name": name, "user": credentials}],
         "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
         "current-context": name,
     }
 
 
-def write_kubeconfig(node: Node, user: str) -> Path:
-    """Write a kubeconfig for the cluster's own components, and return its path. ``user`` is ADMIN or NODE."""
-    path = node.folder / f"{user}.kubeconfig"
-    partial = path.with_suffix(".partial")
-    _write(partial, json.dumps(kubeconfig(node, user)).encode())
-    partial.replace(path)  # a component that has just started may be reading the file
-    return path
+def _issue(ca_folder: Path, target: Path, subject: x509.Name, sans: Sequence[str]) -> None:
+    """Write a key and a certificate for servers and clients. ``target`` is their path without the suffixes."""
+    ca = x509.load_pem_x509_certificate((ca_folder / "ca.crt").read_bytes())
+    ca_key = cast(
+        "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key((ca_folder / "ca.key").read_bytes(), None)
+    )
+    key = ec.generate_private_key(ec.SECP256R1())
+    builder = _builder(subject, ca.subject, key.public_key(), VALIDITY)
+    # Python 3.13 rejects certificates without the ID of the issuer's key.
+    authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
+    builder = builder.add_extension(authority, critical=False)
+    usages = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+    builder = builder.add_extension(usages, critical=False)
+    builder = builder.add_extension(x509.SubjectAlternativeName([_san(s) for s in sans]), critical=False)
+    _write(target.with_suffix(".key"), _pem(key))
+    _write(target.with_suffix(".crt"), builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
 
 
-def _write_certificates(node: Node, folder: Path) -> None:
+def _write_certificates(cluster: Cluster, folder: Path) -> None:
     ca_key = ec.generate_private_key(ec.SECP256R1())
-    name = _name(f"{node.name} lab CA")
+    name = _name(f"{cluster.name} lab CA")
     builder = _builder(name, name, ca_key.public_key(), CA_VALIDITY)
     ca_certificate = _add_ca_extensions(builder).sign(ca_key, hashes.SHA256())
     _write(folder / "ca.crt", ca_certificate.public_bytes(serialization.Encoding.PEM))
     _write(folder / "ca.key", _pem(ca_key))
-
-    def issue(file: str, subject: x509.Name, sans: Sequence[str]) -> None:
-        key = ec.generate_private_key(ec.SECP256R1())
-        builder = _builder(subject, name, key.public_key(), VALIDITY)
-        # Python 3.13 rejects certificates without the ID of the issuer's key.
-        authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
-        builder = builder.add_extension(authority, critical=False)
-        usages = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
-        builder = builder.add_extension(usages, critical=False)
-        builder = builder.add_extension(x509.SubjectAlternativeName([_san(s) for s in sans]), critical=False)
-        _write(folder / f"{file}.crt", builder.sign(ca_key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
-        _write(folder / f"{file}.key", _pem(key))
-
-    service = f"{node.service_prefix}.0.1"
+    service = f"{cluster.service_prefix}.0.1"
     names = ("kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
-    issue("api", _name("kube-apiserver"), (node.address, service, "127.0.0.1", "localhost", *names))
-    issue(ADMIN, _name("admin", "system:masters"), (ADMIN,))
-    issue(NODE, _name(f"system:node:{node.name}", "system:nodes"), (node.name, node.address))
+    _issue(
+        folder, folder / "api", _name("kube-apiserver"), (cluster.address, service, "127.0.0.1", "localhost", *names)
+    )
+    _issue(folder, folder / ADMIN, _name("admin", "system:masters"), (ADMIN,))
     signing = ec.generate_private_key(ec.SECP256R1())
     _write(folder / "sa.key", _pem(signing))
     public = signing.public_key()
@@ -148,6 +177,7 @@ def _pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def _write(path: Path, content: bytes) -> None:
-    """Write a file that only its owner can read."""
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, PRIVATE), "wb") as file:
+    """Replace a file that only its owner can read. A component that has just started may be reading the file."""
+    with tempfile.NamedTemporaryFile(dir=path.parent, suffix=".partial", delete=False) as file:
         file.write(content)
+    Path(file.name).replace(path)

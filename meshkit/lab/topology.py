@@ -1,7 +1,8 @@
-"""Define the names, addresses and folders of lab clusters.
+"""Define the names, addresses and folders of lab clusters and their nodes.
 
-Each cluster has one node in its own network namespace. As between clouds, other clusters can reach only the node's
-address by default. This machine reaches all nodes directly, without the delay of the emulated WAN.
+Each cluster has a network namespace with its control plane and load balancers. A single node shares that namespace.
+Several nodes have their own namespaces, and the cluster's namespace routes between them. As between clouds, other
+clusters can't reach pods by default. This machine reaches all clusters directly, without the delay of the emulated WAN.
 """
 
 from __future__ import annotations
@@ -13,11 +14,17 @@ from pathlib import Path
 
 from meshkit.errors import UsageError
 
-MAX_NODES = 40
+MAX_CLUSTERS = 40
 """Maximum number of clusters. The address ranges allow 50, but most machines have too little memory for them."""
 
+MAX_NODES = 20
+"""Maximum number of nodes in a cluster. Each node needs about 100 MB without its pods."""
+
+ZONES = "abc"
+"""Last letters of the zones' names."""
+
 HOST_ADDRESS = "10.99.0.254"
-"""This machine's address on the link to each node."""
+"""This machine's address on the link to each cluster."""
 
 POD_RANGES = ("10.144.0.0/12", "10.160.0.0/11")
 """Address ranges that contain the pods of all clusters, and no Services."""
@@ -30,8 +37,8 @@ _NAME = re.compile(r"[a-z]([-a-z0-9]{0,18}[a-z0-9])?")
 
 
 @dataclass(frozen=True)
-class Node:
-    """A lab cluster. ``name`` is also its kubeconfig context, and ``index`` (1 to MAX_NODES) determines its addresses.
+class Cluster:
+    """A lab cluster. ``name`` is also its kubeconfig context, and ``index`` (1 to MAX_CLUSTERS) sets its addresses.
 
     ``creator`` identifies the program that created the cluster, and is empty for ``meshkit lab up``.
     """
@@ -39,6 +46,18 @@ class Node:
     name: str
     index: int
     creator: str = ""
+    node_count: int = 1
+
+    @property
+    def has_zones(self) -> bool:
+        """Return whether the cluster has several nodes, which are separate from the control plane."""
+        return self.node_count > 1
+
+    @property
+    def nodes(self) -> tuple[Node, ...]:
+        """Return the cluster's nodes."""
+        numbers = range(1, self.node_count + 1) if self.has_zones else (0,)
+        return tuple(Node(self, number) for number in numbers)
 
     @property
     def namespace(self) -> str:
@@ -47,8 +66,13 @@ class Node:
 
     @property
     def address(self) -> str:
-        """Return the IP address of the node, which is also the address of the API server and the load balancers."""
+        """Return the IP address of the API server and the load balancers."""
         return f"10.99.{self.index}.1"
+
+    @property
+    def node_cidr(self) -> str:
+        """Return the address range of the API server and the nodes."""
+        return f"10.99.{self.index}.0/24"
 
     @property
     def service_prefix(self) -> str:
@@ -62,13 +86,51 @@ class Node:
 
     @property
     def pod_cidr(self) -> str:
-        """Return the cluster's address range for pods. The node uses only the first /24 of the range."""
+        """Return the cluster's address range for pods."""
         return f"10.{150 + self.index}.0.0/16"
 
     @property
     def folder(self) -> Path:
         """Return the folder with the cluster's keys, data and logs."""
         return lab_folder() / self.name
+
+
+@dataclass(frozen=True)
+class Node:
+    """A node of a lab cluster. A single node has ``number`` 0, and the name, address and folder of its cluster."""
+
+    cluster: Cluster
+    number: int = 0
+
+    @property
+    def name(self) -> str:
+        """Return the node's name in Kubernetes, such as ``aks-2``."""
+        return f"{self.cluster.name}-{self.number}" if self.number else self.cluster.name
+
+    @property
+    def zone(self) -> str:
+        """Return the node's zone, such as ``aks-b``. A single node has no zone."""
+        return f"{self.cluster.name}-{ZONES[(self.number - 1) % len(ZONES)]}" if self.number else ""
+
+    @property
+    def namespace(self) -> str:
+        """Return the name of the node's network namespace."""
+        return f"meshkit-{self.name}"
+
+    @property
+    def address(self) -> str:
+        """Return the node's IP address."""
+        return f"10.99.{self.cluster.index}.{100 + self.number}" if self.number else self.cluster.address
+
+    @property
+    def pod_cidr(self) -> str:
+        """Return the node's address range for pods."""
+        return f"10.{150 + self.cluster.index}.{self.number}.0/24"
+
+    @property
+    def folder(self) -> Path:
+        """Return the folder with the node's images, pods and logs."""
+        return self.cluster.folder / "nodes" / self.name if self.number else self.cluster.folder
 
 
 def lab_folder() -> Path:

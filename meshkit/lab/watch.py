@@ -11,21 +11,21 @@ from collections.abc import Callable, Iterator, Sequence
 from meshkit.errors import MeshkitError
 from meshkit.kubernetes import Manifest
 from meshkit.lab import api
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 
 WATCH_S = 300
 RETRY_S = 1.0
 log = logging.getLogger("watch")
 
 
-def follow(node: Node, path: str, work: Callable[[Sequence[Manifest]], None]) -> None:
+def follow(cluster: Cluster, path: str, work: Callable[[Sequence[Manifest]], None]) -> None:
     """Call ``work`` with all objects of a resource type, at the start and after each change. Retry after errors."""
     while True:
         try:
-            listed = api.request(node, "GET", path)
+            listed = api.request(cluster, "GET", path)
             items = {item["metadata"]["uid"]: item for item in listed["items"]}
             work(list(items.values()))
-            for kind, item in _watch(node, path, listed["metadata"]["resourceVersion"]):
+            for kind, item in _watch(cluster, path, listed["metadata"]["resourceVersion"]):
                 if kind == "DELETED":
                     items.pop(item["metadata"]["uid"], None)
                 else:
@@ -36,9 +36,9 @@ def follow(node: Node, path: str, work: Callable[[Sequence[Manifest]], None]) ->
             time.sleep(RETRY_S)
 
 
-def _watch(node: Node, path: str, version: str) -> Iterator[tuple[str, Manifest]]:
+def _watch(cluster: Cluster, path: str, version: str) -> Iterator[tuple[str, Manifest]]:
     """Yield the type and the object of each change since a resource version, until the API server ends the watch."""
-    connection = api.connect(node, timeout_s=WATCH_S + 30)
+    connection = api.connect(cluster, timeout_s=WATCH_S + 30)
     try:
         connection.request("GET", f"{path}?watch=1&resourceVersion={version}&timeoutSeconds={WATCH_S}")
         response = connection.getresponse()

@@ -74,7 +74,7 @@ class LabProvider:
 
     def _read_losses(self, record: Record) -> Losses:
         try:
-            entries = pki.kubeconfig(cluster_registry.find(record.name), pki.ADMIN)
+            entries = pki.kubeconfig(cluster_registry.find(record.name))
             session = contexts.connect_with(self.inventory, record, entries, timeout_s=0)
             return losses.read(session.kube[record.name], record)
         except OSError as error:  # the user isn't root, or the cluster never started

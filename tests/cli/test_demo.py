@@ -16,12 +16,12 @@ from meshkit.demo import page_server
 from meshkit.demo.installation import FEDERATION
 from meshkit.federation.state.state_directory import State
 from meshkit.lab import cluster_registry, lab, packages, preflight, toolchain, wan
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 from meshkit.lab.traffic.settings import SettingsChange
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 
 Meshkit = Callable[..., Any]
-AKS, EKS = Node("aks", 1, FEDERATION), Node("eks", 2, FEDERATION)
+AKS, EKS = Cluster("aks", 1, FEDERATION), Cluster("eks", 2, FEDERATION)
 
 
 class FakeLab:

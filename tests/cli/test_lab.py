@@ -16,10 +16,10 @@ from meshkit.errors import UsageError
 from meshkit.events import Note, Observer
 from meshkit.lab import downloads, lab, toolchain, wan
 from meshkit.lab.lab import ClusterStatus
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 from meshkit.lab.traffic.settings import Openings, Settings, SettingsChange
 
-AKS, EKS = Node("aks", 1), Node("eks", 2)
+AKS, EKS = Cluster("aks", 1), Cluster("eks", 2)
 LINKS = {("eks", "aks"): wan.Link(cut=True), ("aks", "eks"): wan.Link(0.035, 0.002, 0.001, 1400)}
 STRICT = Settings(firewall=True, openings=Openings((8080,), (8301,), api_server=True), load_balancer_delay_s=30)
 CLUSTERS = (
@@ -35,7 +35,16 @@ class FakeLab:
         self.calls: list[tuple[Any, ...]] = []
         self.traffic = SettingsChange()
 
-    def up(self, names: Sequence[str], change: wan.LinkChange, observe: Observer, *, traffic: SettingsChange) -> None:
+    def up(
+        self,
+        names: Sequence[str],
+        change: wan.LinkChange,
+        observe: Observer,
+        *,
+        traffic: SettingsChange,
+        node_count: int | None,
+    ) -> None:
+        self.node_count = node_count
         observe(Note("up"))
         self.traffic = traffic
         self.calls.append(("up", list(names), change))
@@ -53,16 +62,16 @@ class FakeLab:
         observe(Note("load"))
         self.calls.append(("load", [str(file) for file in files], list(names)))
 
-    def pair(self, a: str, b: str) -> tuple[Node, Node]:
+    def pair(self, a: str, b: str) -> tuple[Cluster, Cluster]:
         return {"aks": AKS, "eks": EKS}[a], {"aks": AKS, "eks": EKS}[b]
 
-    def set_link(self, a: Node, b: Node, change: wan.LinkChange) -> None:
+    def set_link(self, a: Cluster, b: Cluster, change: wan.LinkChange) -> None:
         self.calls.append(("link", a, b, change))
 
-    def cut(self, a: Node, b: Node, *, one_way: bool) -> None:
+    def cut(self, a: Cluster, b: Cluster, *, one_way: bool) -> None:
         self.calls.append(("cut", a, b, one_way))
 
-    def heal(self, a: Node, b: Node) -> None:
+    def heal(self, a: Cluster, b: Cluster) -> None:
         self.calls.append(("heal", a, b))
 
 
@@ -101,6 +110,8 @@ def run(*words: str) -> str:
         pytest.param("down", ("down", []), id="down without a name is all"),
         pytest.param("down eks", ("down", ["eks"]), id="down of one"),
         pytest.param("link aks eks --delay 80ms", ("link", AKS, EKS, wan.LinkChange(delay_s=0.08)), id="link"),
+        pytest.param("link aks eks --rate 40mbit", ("link", AKS, EKS, wan.LinkChange(rate=40e6)), id="rate"),
+        pytest.param("link aks eks --rate off", ("link", AKS, EKS, wan.LinkChange(rate=0)), id="no rate"),
         pytest.param("cut aks eks", ("cut", AKS, EKS, False), id="cut"),
         pytest.param("cut eks aks --one-way", ("cut", EKS, AKS, True), id="cut of one way keeps the order"),
         pytest.param("heal aks eks", ("heal", AKS, EKS), id="heal"),
@@ -130,6 +141,7 @@ def test_command_calls_lab_once(fake: FakeLab, words: str, call: tuple[Any, ...]
         ("up aks --open-port 53/sctp", "invalid port: '53/sctp'"),
         ("up aks --load-balancer-delay 30", "--load-balancer-delay: invalid duration '30'"),
         ("up aks --load-balancer-delay 2h", "--load-balancer-delay: 2h is out of range"),
+        ("link aks eks --rate 40MB", "invalid rate: '40MB'"),
         ("link aks eks --mtu 9000", "invalid MTU: '9000'"),
     ],
 )
@@ -183,8 +195,8 @@ def test_tools_lists_downloaded_and_built_tools(fake: FakeLab, monkeypatch: pyte
 def test_link_without_options_shows_both_directions(fake: FakeLab) -> None:
     lines = run("link", "aks", "eks").splitlines()
     assert [line.split() for line in lines[1:]] == [
-        ["aks", "eks", "open", "35", "ms", "2", "ms", "0.1%", "1400"],
-        ["eks", "aks", "cut", "0", "ms", "0", "ms", "0%", "1500"],
+        ["aks", "eks", "open", "35", "ms", "2", "ms", "0.1%", "1400", "-"],
+        ["eks", "aks", "cut", "0", "ms", "0", "ms", "0%", "1500", "-"],
     ]
     assert fake.calls == []
 
@@ -204,6 +216,7 @@ def test_status_as_json(fake: FakeLab) -> None:
         "open_api_server": True,
         "load_balancer_delay_s": 30,
         "routed_pods": False,
+        "nodes": [],
     }
     assert [(link["from"], link["cut"], link["delay_s"]) for link in document["links"]] == [
         ("aks", False, 0.035),
@@ -218,7 +231,7 @@ def test_status_without_wan_shows_clusters(fake: FakeLab, monkeypatch: pytest.Mo
     assert json.loads(run("status", "-o", "json"))["links"] == []
 
 
-@pytest.mark.parametrize("name", ["up", "down", "status", "link", "cut", "heal", "load", "tools"])
+@pytest.mark.parametrize("name", ["up", "down", "status", "link", "cut", "heal", "stop", "start", "load", "tools"])
 def test_every_command_has_help_with_an_example(name: str) -> None:
     text = run(name, "--help")
     assert f"meshkit lab {name}" in text

@@ -8,7 +8,7 @@ import pytest
 
 from meshkit.errors import UsageError
 from meshkit.lab import cluster_registry
-from meshkit.lab.topology import MAX_NODES, Node
+from meshkit.lab.topology import MAX_CLUSTERS, Cluster
 
 
 @pytest.fixture(autouse=True)
@@ -24,16 +24,16 @@ def test_registry_is_empty_without_file() -> None:
 
 def test_allocate_keeps_indexes_and_reuses_free_ones() -> None:
     # Existing clusters keep their index, because it determines the cluster's address.
-    assert cluster_registry.allocate(["aks", "eks"]) == (Node("aks", 1), Node("eks", 2))
-    assert cluster_registry.allocate(["eks", "aks"]) == (Node("eks", 2), Node("aks", 1))
-    assert cluster_registry.remove([Node("aks", 1)]) == (Node("eks", 2),)
-    assert cluster_registry.allocate(["gcp"]) == (Node("gcp", 1),)
-    assert set(cluster_registry.list_clusters()) == {Node("eks", 2), Node("gcp", 1)}
+    assert cluster_registry.allocate(["aks", "eks"]) == (Cluster("aks", 1), Cluster("eks", 2))
+    assert cluster_registry.allocate(["eks", "aks"]) == (Cluster("eks", 2), Cluster("aks", 1))
+    assert cluster_registry.remove([Cluster("aks", 1)]) == (Cluster("eks", 2),)
+    assert cluster_registry.allocate(["gcp"]) == (Cluster("gcp", 1),)
+    assert set(cluster_registry.list_clusters()) == {Cluster("eks", 2), Cluster("gcp", 1)}
 
 
 def test_allocate_fails_if_lab_is_full() -> None:
     # If there is no free index, the list of clusters doesn't change.
-    cluster_registry.allocate([f"n{i}" for i in range(MAX_NODES)])
+    cluster_registry.allocate([f"n{i}" for i in range(MAX_CLUSTERS)])
     before = cluster_registry.list_clusters()
     with pytest.raises(UsageError, match="the lab already has"):
         cluster_registry.allocate(["one-more"])
@@ -54,3 +54,33 @@ def test_find_lists_existing_clusters_for_unknown_name() -> None:
 def test_remove_deletes_file_of_empty_lab(folder: Path) -> None:
     cluster_registry.remove(cluster_registry.allocate(["aks"]))
     assert list(folder.iterdir()) == []
+
+
+def test_only_a_lab_with_several_nodes_needs_the_new_format(folder):
+    cluster_registry.allocate(["eks"])
+    formats = [(folder / "clusters.format").read_text()]
+    zoned = cluster_registry.allocate(["aks"], node_count=3)
+    formats.append((folder / "clusters.format").read_text())
+    assert cluster_registry.allocate(["aks"]) == zoned == (Cluster("aks", 2, node_count=3),)
+    cluster_registry.remove(zoned)
+    formats.append((folder / "clusters.format").read_text())
+
+    assert formats == ["1", "2", "1"]
+
+
+@pytest.mark.parametrize(
+    ("name", "node_count", "message"),
+    [
+        ("aks", 2, "from 3 to 2"),
+        ("eks", 3, "from 1 to 3"),
+        ("aks-2", None, "aks-2 can't be both a cluster and a node or zone of aks"),
+        ("aks-b", None, "aks-b can't be both"),
+    ],
+)
+def test_change_that_would_lose_or_confuse_nodes_is_refused(name, node_count, message):
+    before = cluster_registry.allocate(["aks"], node_count=3) + cluster_registry.allocate(["eks"])
+
+    with pytest.raises(UsageError, match=message):
+        cluster_registry.allocate([name], node_count=node_count)
+
+    assert cluster_registry.list_clusters() == before

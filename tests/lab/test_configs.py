@@ -11,9 +11,16 @@ import pytest
 
 from meshkit.lab import configs, pki
 from meshkit.lab.node import raise_low_limits
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster, Node
 
 SECRETS = ("BEGIN", "PRIVATE")
+COMPONENTS = (*configs.CONTROL_PLANE_FLAGS, *configs.NODE_FLAGS)
+
+
+def get_flags(component, node):
+    if component in configs.NODE_FLAGS:
+        return configs.NODE_FLAGS[component](node)
+    return configs.CONTROL_PLANE_FLAGS[component](node.cluster)
 
 
 @pytest.fixture(scope="module")
@@ -21,34 +28,34 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """Return a node with certificates in the module's own lab folder."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MESHKIT_LAB_DIR", str(tmp_path_factory.mktemp("lab")))
-        made = Node("aks", 3)
+        made = Cluster("aks", 3)
         pki.ensure(made)
-        yield made
+        yield Node(made)
 
 
-@pytest.mark.parametrize("component", configs.FLAGS)
+@pytest.mark.parametrize("component", COMPONENTS)
 def test_flags_contain_no_secrets(node: Node, component: str) -> None:
     # All users of the machine can read command lines.
-    flags = configs.FLAGS[component](node)
+    flags = get_flags(component, node)
     assert flags
     assert not any(secret in flag for flag in flags for secret in SECRETS)
 
 
-@pytest.mark.parametrize("component", configs.FLAGS)
+@pytest.mark.parametrize("component", COMPONENTS)
 def test_files_in_flags_exist(node: Node, component: str) -> None:
     """Files with a suffix exist. The components create all other files and folders themselves."""
     configs.write_kubelet(node)
-    for flag in configs.FLAGS[component](node):
+    for flag in get_flags(component, node):
         _, _, value = flag.partition("=")
         if value.startswith("/") and Path(value).suffix:
             assert Path(value).exists(), flag
 
 
 def test_components_use_folders_and_ranges_of_their_node(node: Node) -> None:
-    apiserver = configs.FLAGS["kube-apiserver"](node)
+    apiserver = get_flags("kube-apiserver", node)
     assert "--service-cluster-ip-range=10.103.0.0/16" in apiserver
-    assert f"--root-dir={node.folder / 'kubelet'}" in configs.FLAGS["kubelet"](node)
-    assert "--cluster-cidr=10.153.0.0/16" in configs.FLAGS["kube-proxy"](node)
+    assert f"--root-dir={node.folder / 'kubelet'}" in get_flags("kubelet", node)
+    assert "--cluster-cidr=10.153.0.0/16" in get_flags("kube-proxy", node)
 
 
 def test_kubelet_accepts_swap_and_cgroup_v1(node: Node) -> None:
@@ -64,7 +71,7 @@ def test_kubelet_accepts_swap_and_cgroup_v1(node: Node) -> None:
 
 def test_socket_path_fits_limit() -> None:
     # On Linux, the path of a socket can have 107 bytes.
-    assert len(str(configs.containerd_socket(Node("a" * 20, 40)))) < 107
+    assert len(str(configs.containerd_socket(Cluster("a" * 20, 40, node_count=20).nodes[-1]))) < 107
 
 
 @pytest.mark.parametrize(
@@ -85,7 +92,7 @@ def test_limits_are_only_raised(tmp_path: Path, before: int, after: int) -> None
 
 def test_kubeconfig_stays_complete_while_next_component_starts(node: Node) -> None:
     # The controller manager fails if it reads the file after it was emptied.
-    path = pki.write_kubeconfig(node, pki.ADMIN)
+    path = pki.write_kubeconfig(node.cluster)
     with path.open() as opened:
-        pki.write_kubeconfig(node, pki.ADMIN)
+        pki.write_kubeconfig(node.cluster)
         assert not os.path.samestat(os.fstat(opened.fileno()), path.stat())

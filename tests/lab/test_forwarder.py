@@ -12,23 +12,19 @@ from scapy.layers.inet import ICMP, IP, UDP
 from scapy.packet import Raw
 
 from meshkit.errors import MeshkitError
-from meshkit.lab.topology import Node
-from meshkit.lab.wan import Link, LinkChange, control, forwarder
+from meshkit.lab.topology import Cluster
+from meshkit.lab.wan import Link, LinkChange, control, devices, forwarder
 
-AKS, EKS = Node("aks", 1), Node("eks", 2)
+AKS, EKS = Cluster("aks", 1, node_count=4), Cluster("eks", 2)
 
 
 @dataclass
 class Wire:
-    """A tun device that stores the packets that the node received."""
+    """A tun device that stores the packets that it sent to its namespace."""
 
-    node: Node
-    fd: int = 0
+    fd: int
     received: list[bytes] = field(default_factory=list)
     alive: bool = True
-
-    def __post_init__(self) -> None:
-        self.fd = self.node.index
 
     def write(self, packet: bytes) -> None:
         self.received.append(packet)
@@ -43,15 +39,16 @@ class Wire:
 @pytest.fixture
 def wan(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> forwarder.Forwarder:
     """Return a WAN that connects aks and eks without delay."""
-    monkeypatch.setattr(forwarder, "Tun", Wire)
+    monkeypatch.setattr(devices, "open_cluster", lambda cluster: Wire(cluster.index))
+    monkeypatch.setattr(devices, "open_node", lambda node: (Wire(100 + node.number), Wire(200 + node.number)))
     made = forwarder.Forwarder(tmp_path)
-    made.handle({"nodes": [("aks", 1), ("eks", 2)], "default": asdict(Link())})
+    made.handle({"clusters": [asdict(AKS), asdict(EKS)], "default": asdict(Link())})
     return made
 
 
 def send(wan: forwarder.Forwarder, packet: IP, device: str = "aks") -> list[int]:
     """Send a packet from a node. Return the devices to which the WAN forwards it immediately."""
-    wan._route(wan._tuns[device], bytes(packet))
+    wan._route(device, bytes(packet))
     return [fd for fd, _ in wan._schedule.due(float("inf"))]
 
 
@@ -67,6 +64,7 @@ def change(wan: forwarder.Forwarder, a: str, b: str, **parts: object) -> None:
     ("packet", "passes"),
     [
         pytest.param(datagram(), True, id="from node to node"),
+        pytest.param(datagram(source="10.99.1.102"), True, id="from one of several nodes"),
         pytest.param(datagram(source="10.151.0.5"), True, id="from a pod's address"),
         pytest.param(datagram(source="10.152.0.5"), False, id="with another's pod as sender"),
         pytest.param(datagram(source=EKS.address, target=AKS.address), False, id="with another's address as sender"),
@@ -95,15 +93,17 @@ def test_broken_node_causes_error_only_if_required(
 ) -> None:
     """The other nodes stay connected, and the broken node keeps the properties of its links."""
 
-    def fail(_: Node) -> Wire:
+    def fail(_: Cluster) -> Wire:
         raise MeshkitError("ip failed with exit code 2", detail="Invalid prefsrc address")
 
-    monkeypatch.setattr(control, "_send", wan.handle)
+    monkeypatch.setattr(
+        control, "_send", lambda request: {"links": wan.handle(request), "protocol": forwarder.PROTOCOL}
+    )
     monkeypatch.setattr(control, "_folder", lambda: tmp_path)
-    gke = Node("gke", 3)
+    gke = Cluster("gke", 3)
     control.start([gke, AKS, EKS], Link(delay_s=0.035))
     wan._tuns["gke"].close()
-    monkeypatch.setattr(forwarder, "Tun", fail)
+    monkeypatch.setattr(devices, "open_cluster", fail)
 
     control.start([gke, AKS, EKS], Link(), required=[AKS])
     with pytest.raises(MeshkitError, match="can't connect gke") as raised:
@@ -137,7 +137,9 @@ def test_traceroute_shows_router_unless_link_is_cut(wan: forwarder.Forwarder) ->
 def test_restart_keeps_links_and_new_pairs_get_default(wan: forwarder.Forwarder, tmp_path: Path) -> None:
     change(wan, "aks", "eks", delay_s=0.08, loss=0.01)
     again = forwarder.Forwarder(tmp_path)
-    again.handle({"nodes": [("aks", 1), ("eks", 2), ("gcp", 3)], "default": asdict(Link(delay_s=0.02))})
+    again.handle(
+        {"clusters": [asdict(AKS), asdict(EKS), asdict(Cluster("gcp", 3))], "default": asdict(Link(delay_s=0.02))}
+    )
     assert again._directions["aks", "eks"].link == Link(delay_s=0.08, loss=0.01)
     assert again._directions["eks", "aks"].link == Link()
     assert again._directions["gcp", "aks"].link == Link(delay_s=0.02)
@@ -147,7 +149,7 @@ def test_recreated_node_gets_new_device(wan: forwarder.Forwarder) -> None:
     # When a node's network namespace is deleted, Linux also deletes the node's device.
     old, other = wan._tuns["aks"], wan._tuns["eks"]
     old.alive = False  # type: ignore[attr-defined]
-    wan.handle({"nodes": [("aks", 1), ("eks", 2)], "default": asdict(Link())})
+    wan.handle({"clusters": [asdict(AKS), asdict(EKS)], "default": asdict(Link())})
     assert wan._tuns["aks"] is not old
     assert wan._tuns["eks"] is other
 
@@ -174,3 +176,69 @@ def test_invalid_request_gets_error(wan: forwarder.Forwarder, line: str, words: 
         answer = json.loads(ours.makefile().readline())
     assert words in answer["error"]
     assert send(wan, datagram()) == [EKS.index]
+
+
+def passes(wan, source, target):
+    """Return whether a packet passes the detours of its nodes. Both ends are addresses or numbers of aks's nodes."""
+    addresses = [f"10.151.{end}.9" if isinstance(end, int) else end for end in (source, target)]
+    packet = bytes(datagram(*addresses))
+    for end, entry, leave in ((source, 100, 200), (target, 200, 100)):
+        if isinstance(end, int) and entry + end in wan._readers:
+            wan._readers[entry + end][1](packet)
+            received = wan._readers[leave + end][0].received
+            if not (list(wan._schedule.due(float("inf"))) or (received and received.pop())):
+                return False
+    return True
+
+
+@pytest.mark.parametrize(
+    ("ends", "dropped", "forwarded"),
+    [
+        (("aks-2", "eks"), [(2, EKS.address), (EKS.address, 2)], [(1, EKS.address), (2, 1), (2, AKS.address)]),
+        (("aks-3", "aks-2"), [(2, 3), (3, 2)], [(2, 1), (3, EKS.address)]),
+        (("aks", "aks-a"), [(1, 2), (3, 4), (4, AKS.address)], [(1, 4), (1, EKS.address), (2, 3)]),
+        (("aks-a", "*"), [(1, 2), (4, AKS.address), (EKS.address, 1)], [(4, 1), (2, EKS.address)]),
+    ],
+)
+def test_cut_of_node_or_zone_drops_only_its_packets(wan, ends, dropped, forwarded):
+    change(wan, *ends, cut=True)
+    change(wan, *reversed(ends), cut=True)
+
+    assert [path for path in dropped + forwarded if passes(wan, *path)] == forwarded
+
+
+def test_cut_of_zone_wins_over_link_of_node(wan):
+    change(wan, "aks-1", "aks-2", delay_s=0.01)
+    change(wan, "aks-a", "*", cut=True)
+
+    assert not passes(wan, 1, 2)
+
+
+def test_healed_node_loses_its_detour(wan):
+    change(wan, "aks-2", "eks", cut=True)
+    ends = wan._detours[AKS.nodes[1]]
+
+    change(wan, "aks-2", "eks", cut=False)
+
+    assert not any(end.alive for end in ends)
+    assert set(wan._directions) == {("aks", "eks"), ("eks", "aks")}
+
+
+def test_links_of_nodes_end_with_their_cluster(wan):
+    change(wan, "aks-2", "eks", cut=True)
+
+    wan.handle({"clusters": [asdict(EKS)], "default": asdict(Link())})
+    wan.handle({"clusters": [asdict(AKS), asdict(EKS)], "default": asdict(Link())})
+
+    assert passes(wan, 2, EKS.address)
+
+
+def test_process_of_older_release_is_replaced(monkeypatch, tmp_path):
+    calls = []
+    monkeypatch.setattr(control, "_folder", lambda: tmp_path)
+    monkeypatch.setattr(control, "_send", lambda _: {"links": []})
+    monkeypatch.setattr(control, "kill_all", calls.append)
+
+    control.start([AKS], Link())
+
+    assert calls == [control.PROCESS]

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from meshkit.lab import network
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 
-NODE = Node("aks", 1)
+NODE = Cluster("aks", 1)
 
 
 @pytest.fixture

@@ -11,21 +11,21 @@ from cryptography import x509
 from cryptography.x509 import verification
 
 from meshkit.lab import pki
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster, Node
 
 
 @pytest.fixture
-def node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Node:
+def node(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Cluster:
     """Return a node in the test's own lab folder."""
     monkeypatch.setenv("MESHKIT_LAB_DIR", str(tmp_path))
-    return Node("aks", 1)
+    return Cluster("aks", 1)
 
 
 def certificate(folder: Path, name: str) -> x509.Certificate:
     return x509.load_pem_x509_certificate((folder / f"{name}.crt").read_bytes())
 
 
-def test_strict_client_accepts_api_server_certificate(node: Node) -> None:
+def test_strict_client_accepts_api_server_certificate(node: Cluster) -> None:
     # Strict clients, such as Python 3.13, check the extensions that RFC 5280 requires.
     folder = pki.ensure(node)
     store = verification.Store([certificate(folder, "ca")])
@@ -35,9 +35,10 @@ def test_strict_client_accepts_api_server_certificate(node: Node) -> None:
 
 
 @pytest.mark.parametrize("name", ["api", "admin", "node"])
-def test_certificate_has_issuer_key_id_and_expires_before_ca(node: Node, name: str) -> None:
+def test_certificate_has_issuer_key_id_and_expires_before_ca(node: Cluster, name: str) -> None:
     # With X509_STRICT, OpenSSL rejects certificates without the issuer's key ID.
     folder = pki.ensure(node)
+    pki.ensure_node(Node(node))
     leaf, ca = certificate(folder, name), certificate(folder, "ca")
     own = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     issuers = leaf.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier).value
@@ -46,7 +47,7 @@ def test_certificate_has_issuer_key_id_and_expires_before_ca(node: Node, name: s
     leaf.verify_directly_issued_by(ca)
 
 
-def test_keys_are_private_and_created_once(node: Node) -> None:
+def test_keys_are_private_and_created_once(node: Cluster) -> None:
     folder = pki.ensure(node)
     before = {path.name: path.read_bytes() for path in folder.iterdir()}
     pki.ensure(node)
@@ -55,7 +56,7 @@ def test_keys_are_private_and_created_once(node: Node) -> None:
     assert {stat.S_IMODE(path.stat().st_mode) for path in folder.iterdir()} == {0o600}
 
 
-def test_incomplete_certificates_are_replaced(node: Node) -> None:
+def test_incomplete_certificates_are_replaced(node: Cluster) -> None:
     # A run that is killed can leave incomplete certificates behind.
     partial = node.folder / "pki.partial"
     partial.mkdir(parents=True)

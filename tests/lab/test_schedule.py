@@ -103,3 +103,13 @@ def test_order_and_delay_with_any_jitter(steps: list[tuple[float, float]], delay
         schedule.add(direction, bytes([number]), DEVICE, now)
         assert now <= direction.last_due <= now + delay_s + jitter_s + 1e-9
     assert [packet[0] for _, packet in schedule.due(now + delay_s + jitter_s + 1)] == list(range(len(steps)))
+
+
+def test_rate_spaces_packets_and_drops_those_beyond_the_buffer():
+    queue = PacketQueue()
+    direction = Direction(Link(rate=1_000_000))
+    for _ in range(100):
+        queue.add(direction, bytes(1000), 1, now=0.0)
+
+    assert len(list(queue.due(0.025))) == 3  # each packet takes 8 ms
+    assert len(list(queue.due(10.0))) == 4  # the buffer holds 50 ms

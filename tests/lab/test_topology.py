@@ -10,7 +10,7 @@ import pytest
 
 from meshkit.errors import UsageError
 from meshkit.lab import network
-from meshkit.lab.topology import HOST_ADDRESS, MAX_NODES, Node, cache_folder, check_name, lab_folder
+from meshkit.lab.topology import HOST_ADDRESS, MAX_CLUSTERS, Cluster, cache_folder, check_name, lab_folder
 from meshkit.lab.wan.packet import ROUTER
 
 
@@ -43,7 +43,7 @@ def test_check_name_rejects_invalid_names(name: str) -> None:
 
 def test_addresses_and_ranges_do_not_overlap() -> None:
     """Check all possible nodes, the machine and the emulated router."""
-    nodes = [Node(f"n{i}", i) for i in range(1, MAX_NODES + 1)]
+    nodes = [Cluster(f"n{i}", i) for i in range(1, MAX_CLUSTERS + 1)]
     ranges = [ipaddress.ip_network(n.pod_cidr) for n in nodes]
     ranges += [ipaddress.ip_network(f"{n.service_prefix}.0.0/16") for n in nodes]
     ranges += [ipaddress.ip_network(f"{n.address}/32") for n in nodes]
@@ -55,7 +55,7 @@ def test_addresses_and_ranges_do_not_overlap() -> None:
 
 def test_interface_names_fit_limit() -> None:
     # On Linux, the name of a network interface can have 15 characters.
-    assert len(network.host_interface(Node("a" * 20, MAX_NODES))) <= 15
+    assert len(network.host_interface(Cluster("a" * 20, MAX_CLUSTERS))) <= 15
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_cache_folder_depends_on_environment(
 def test_cluster_folder_is_in_lab_folder(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("MESHKIT_LAB_DIR", str(tmp_path))
     assert lab_folder() == tmp_path
-    assert Node("aks", 1).folder == tmp_path / "aks"
+    assert Cluster("aks", 1).folder == tmp_path / "aks"
 
 
 def test_lab_folder_has_no_symbolic_links(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -238,7 +238,7 @@ def test_agent_configuration_has_version(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "content", "problem"),
     [
-        ("clusters.format", "2", "lab format 2"),
+        ("clusters.format", "3", "lab format 3"),
         ("clusters.format", CANARY, "invalid format version"),
         ("clusters.json", "{", "damaged"),
         ("clusters.json", '{"aks": "one"}', "damaged"),

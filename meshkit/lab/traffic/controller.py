@@ -1,6 +1,6 @@
-"""Keep the nftables rules of a lab node up to date with the cluster's objects and settings.
+"""Keep the nftables rules of a lab cluster and its nodes up to date with its objects and settings.
 
-Each cluster has its own process that runs this module in the node's network namespace.
+Each cluster has its own process that runs this module in the cluster's network namespace.
 """
 
 from __future__ import annotations
@@ -9,14 +9,15 @@ import logging
 import sys
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 
 from meshkit.errors import MeshkitError
 from meshkit.kubernetes import Manifest
-from meshkit.lab import configs, isolation, watch
-from meshkit.lab.topology import Node
-from meshkit.lab.traffic import firewall, nftables, pods, policies, routed_pods, settings
+from meshkit.lab import cluster_registry, configs, isolation, node, watch
+from meshkit.lab.topology import Cluster, Node
+from meshkit.lab.traffic import firewall, nftables, node_targets, pods, policies, routed_pods, settings
 from meshkit.lab.traffic.load_balancer import LoadBalancers
 
 RESOURCES = {
@@ -32,24 +33,32 @@ POLL_S = 0.1
 log = logging.getLogger("traffic")
 
 
+@dataclass(frozen=True)
+class LocalState:
+    """What the controller reads from files: the settings, each started node with its boot ID, and the sandboxes."""
+
+    settings: settings.Settings
+    boots: Mapping[Node, str]
+    addresses: Mapping[str, str]
+
+
 class Controller:
     """The latest objects of a cluster, and the rules that were loaded for them."""
 
-    def __init__(self, node: Node) -> None:
-        self._node = node
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._objects: dict[str, Sequence[Manifest]] = {}
         self._changed = threading.Event()
         self._balancers = LoadBalancers()
-        cni = isolation.replacement(configs.runtime_folder(node), "/var/lib/cni")
-        self._sandboxes = pods.Sandboxes(cni / "results")
-        self._addresses: dict[str, str] = {}
-        self._settings: settings.Settings | None = None
-        self._script = ""
+        self._health = node_targets.HealthChecks(self._changed.set)
+        self._sandboxes: dict[str, pods.Sandboxes] = {}
+        self._state: LocalState | None = None
+        self._scripts: dict[tuple[Cluster | Node, str], str] = {}
 
     def run(self) -> None:
         """Watch the cluster and update the rules until the process is killed."""
         for name, path in RESOURCES.items():
-            arguments = (self._node, path, partial(self._store, name))
+            arguments = (self._cluster, path, partial(self._store, name))
             threading.Thread(target=watch.follow, args=arguments, daemon=True).start()
         while True:
             self._changed.wait(POLL_S)
@@ -70,34 +79,63 @@ class Controller:
             self._changed.clear()
         if len(self._objects) < len(RESOURCES):
             return
-        desired = settings.read(settings.desired_file(self._node))
-        addresses = self._sandboxes.read()
-        if has_changed or desired != self._settings or addresses != self._addresses or self._balancers.is_waiting:
-            self._addresses = addresses
-            script = self._create_script(desired)
-            if script != self._script:
-                nftables.load(script)
-                self._script = script
-        if desired != self._settings:
-            routed_pods.set_routes(desired)
-            settings.write(settings.active_file(self._node), desired)
-            self._settings = desired
-            log.info("applied %s", desired)
+        state = self._read_state()
+        if has_changed or state != self._state or self._balancers.is_waiting:
+            self._load_rules(state)
+        if self._state is None or state.settings != self._state.settings:
+            routed_pods.set_routes(state.settings)
+            settings.write(settings.active_file(self._cluster), state.settings)
+            log.info("applied %s", state.settings)
+        self._state = state
 
-    def _create_script(self, desired: settings.Settings) -> str:
+    def _read_state(self) -> LocalState:
+        cluster = self._cluster
+        if cluster.has_zones:
+            cluster = cluster_registry.find(cluster.name)  # the user can add nodes
+        boots = {each: node.read_boot_id(each) for each in cluster.nodes}
+        started = {each: boot for each, boot in boots.items() if boot or not cluster.has_zones}
+        addresses: dict[str, str] = {}
+        for each in started:
+            if each.name not in self._sandboxes:
+                cni = isolation.replacement(configs.runtime_folder(each), "/var/lib/cni")
+                self._sandboxes[each.name] = pods.Sandboxes(cni / "results")
+            addresses |= self._sandboxes[each.name].read()
+        return LocalState(settings.read(settings.desired_file(cluster)), started, addresses)
+
+    def _load_rules(self, state: LocalState) -> None:
         objects = self._objects
-        delay_s = desired.load_balancer_delay_s
         namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in objects["namespaces"]}
-        cluster = policies.Cluster(objects["policies"], pods.find_pods(objects["pods"], self._addresses), namespaces)
-        tables = {
-            "policies": policies.create_chains(self._node, cluster),
-            "firewall": firewall.create_chains(self._node, desired, cluster.pods),
-            "routed_pods": routed_pods.create_chains(self._node, desired),
-            "load_balancers": self._balancers.update(objects["services"], objects["slices"], delay_s, time.monotonic()),
+        view = policies.Cluster(objects["policies"], pods.find_pods(objects["pods"], state.addresses), namespaces)
+        cluster_tables = {
+            "firewall": firewall.create_cluster_chains(self._cluster, state.settings),
+            "routed_pods": routed_pods.create_chains(self._cluster, state.settings),
+            "load_balancers": self._create_balancer_chains(state),
         }
-        return "".join(nftables.format_table(name, chains) for name, chains in tables.items())
+        wanted: dict[tuple[Cluster | Node, str], Mapping[str, nftables.Chains]] = {(self._cluster, ""): cluster_tables}
+        for each, boot in state.boots.items():
+            if not node.is_stopped(each):
+                wanted[each, boot] = {
+                    "policies": policies.create_chains(each, view),
+                    "pod_firewall": firewall.create_node_chains(each, state.settings, view.pods),
+                    "masquerade": routed_pods.create_node_chains(each, state.settings),
+                }
+        for (place, boot), tables in wanted.items():
+            script = "".join(nftables.format_table(name, chains) for name, chains in tables.items())
+            if script != self._scripts.get((place, boot)):
+                nftables.load(place, script)
+                self._scripts[place, boot] = script
+
+    def _create_balancer_chains(self, state: LocalState) -> nftables.Chains:
+        services = self._objects["services"]
+        delay_s = state.settings.load_balancer_delay_s
+        pod_targets = self._balancers.update(services, self._objects["slices"], delay_s, time.monotonic())
+        if not self._cluster.has_zones:
+            return pod_targets
+        nodes = list(state.boots)
+        passing = self._health.update(node_targets.list_checks(nodes, services))
+        return pod_targets if delay_s else node_targets.create_chains(nodes, services, passing)
 
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(message)s", stream=sys.stdout)
-    Controller(Node(sys.argv[1], int(sys.argv[2]))).run()
+    Controller(cluster_registry.find(sys.argv[1])).run()

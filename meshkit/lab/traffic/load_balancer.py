@@ -1,6 +1,6 @@
 """Delay the use of new pods by LoadBalancer Services, as an AWS Network Load Balancer with IP targets does.
 
-Without a delay, kube-proxy forwards the connections to a load balancer's address.
+Without a delay, connections go to the only node's kube-proxy, or to the node ports of several nodes.
 """
 
 from __future__ import annotations
@@ -60,16 +60,26 @@ class LoadBalancers:
         rules = [
             rule
             for listener, targets in listeners.items()
-            for rule in _create_rules(listener, sorted(targets & self._registered))
+            for rule in create_rules(listener, [f"{t.address}:{t.port}" for t in sorted(targets & self._registered)])
         ]
         return {"nat_prerouting": rules, "nat_output": rules}
+
+
+def has_load_balancer(service: Manifest) -> bool:
+    """Return whether a Service has a load balancer with an address."""
+    return service["spec"].get("type") == "LoadBalancer" and bool(load_balancer_address(service))
+
+
+def create_listener(service: Manifest, port: Manifest) -> Listener:
+    """Return the listener for a port of a Service that has a load balancer."""
+    sources = tuple(cidr.strip() for cidr in service["spec"].get("loadBalancerSourceRanges", ()) if ":" not in cidr)
+    return Listener(load_balancer_address(service), port["protocol"].lower(), port["port"], sources)
 
 
 def _find_listeners(service: Manifest, slices: Sequence[Manifest]) -> Iterator[tuple[Listener, set[Target]]]:
     """Yield each port of a Service's load balancer with its ready endpoints."""
     spec = service["spec"]
-    address = load_balancer_address(service)
-    if spec.get("type") != "LoadBalancer" or not address:
+    if not has_load_balancer(service):
         return
     owner = service["metadata"]["namespace"], service["metadata"]["name"]
     own = [
@@ -78,10 +88,9 @@ def _find_listeners(service: Manifest, slices: Sequence[Manifest]) -> Iterator[t
         if (item["metadata"]["namespace"], item["metadata"].get("labels", {}).get(SERVICE_LABEL)) == owner
         and item["addressType"] == "IPv4"
     ]
-    sources = tuple(cidr.strip() for cidr in spec.get("loadBalancerSourceRanges", ()) if ":" not in cidr)
     for port in spec["ports"]:
         targets = {target for item in own for target in _find_targets(service, port.get("name", ""), item)}
-        yield Listener(address, port["protocol"].lower(), port["port"], sources), targets
+        yield create_listener(service, port), targets
 
 
 def _find_targets(service: Manifest, port_name: str, endpoint_slice: Manifest) -> Iterator[Target]:
@@ -93,11 +102,11 @@ def _find_targets(service: Manifest, port_name: str, endpoint_slice: Manifest) -
                 yield Target(endpoint["addresses"][0], port, service["metadata"]["uid"], pod_uid)
 
 
-def _create_rules(listener: Listener, targets: Sequence[Target]) -> Iterator[str]:
-    """Yield rules that send each new connection to a random target, or drop it if there is no target."""
+def create_rules(listener: Listener, targets: Sequence[str]) -> Iterator[str]:
+    """Yield rules that send each new connection to a random ``ADDRESS:PORT``, or drop it if there is none."""
     match = f"ip daddr {listener.address} {listener.protocol} dport {listener.port}"
     allowed = f"{match} ip saddr {format_set(listener.sources)}" if listener.sources else match
     for index, target in enumerate(targets):
         chance = f"numgen random mod {len(targets) - index} == 0"
-        yield f"{allowed} {chance} {MASQUERADE} dnat to {target.address}:{target.port}"
+        yield f"{allowed} {chance} {MASQUERADE} dnat to {target}"
     yield f"{match} drop"

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from meshkit.lab import network
 from meshkit.lab.command import run
+from meshkit.lab.topology import Cluster, Node
 
 Chains = Mapping[str, Sequence[str]]
 """The rules of each chain in a table."""
@@ -35,6 +37,6 @@ def format_table(name: str, chains: Chains) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def load(script: str) -> None:
-    """Run a script in this process's network namespace. Linux applies the whole script at once, or nothing."""
-    run("nft", "--file", "-", text=script)
+def load(place: Cluster | Node, script: str) -> None:
+    """Run a script in the network namespace of a cluster or node. Linux applies the whole script, or nothing."""
+    run(*network.enter(place), "nft", "--file", "-", text=script)

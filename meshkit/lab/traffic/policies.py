@@ -57,7 +57,7 @@ class Cluster:
 
 
 def create_chains(node: Node, cluster: Cluster) -> Chains:
-    """Return the rules that enforce a cluster's policies on new connections.
+    """Return the rules that enforce a cluster's policies on the new connections of a node's pods.
 
     Connections between pods and their node are always allowed. The exception is egress to the API server, which is not
     on a node in a cloud.

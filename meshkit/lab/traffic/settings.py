@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from meshkit.errors import UsageError
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster
 
 MAX_PORT = 65_535
 
@@ -95,14 +95,14 @@ def format_ports(openings: Openings) -> list[str]:
     return [*(f"{port}/tcp" for port in openings.tcp_ports), *(f"{port}/udp" for port in openings.udp_ports)]
 
 
-def desired_file(node: Node) -> Path:
+def desired_file(cluster: Cluster) -> Path:
     """Return the file with the settings that the user chose."""
-    return node.folder / "traffic.json"
+    return cluster.folder / "traffic.json"
 
 
-def active_file(node: Node) -> Path:
+def active_file(cluster: Cluster) -> Path:
     """Return the file with the settings that are in effect. The controller writes it after it has loaded the rules."""
-    return node.folder / "traffic-active.json"
+    return cluster.folder / "traffic-active.json"
 
 
 def read(file: Path) -> Settings:

@@ -14,31 +14,38 @@ from typing import Any
 from meshkit.errors import MeshkitError
 from meshkit.lab import mounts
 from meshkit.lab.command import kill_all, spawn
-from meshkit.lab.topology import Node, lab_folder
+from meshkit.lab.places import EVERYTHING, Place
+from meshkit.lab.topology import Cluster, lab_folder
 from meshkit.lab.waiting import wait_until
+from meshkit.lab.wan.forwarder import PROTOCOL
 from meshkit.lab.wan.link import Link, LinkChange
 
 PROCESS = "wan"
 """Name of the WAN's process, which ``spawn`` and ``kill_all`` need in place of a cluster's name."""
 
 START_TIMEOUT_S = 10
-RESPONSE_TIMEOUT_S = 10.0
+RESPONSE_TIMEOUT_S = 30.0
+
+End = Cluster | Place | None
+"""An end of a link. None stands for all addresses outside the other end."""
 
 
-def start(nodes: Sequence[Node], default: Link, required: Sequence[Node] = ()) -> None:
-    """Start the emulated WAN if necessary, connect these nodes, and disconnect all others.
+def start(clusters: Sequence[Cluster], default: Link, required: Sequence[Cluster] = ()) -> None:
+    """Start the emulated WAN if necessary, connect these clusters, and disconnect all others.
 
-    New links get the properties in ``default``. Existing links keep their properties. Skip nodes that can't be
-    connected, for example after a killed ``lab down``, but raise MeshkitError if such a node is in ``required``.
+    New links get the properties in ``default``. Existing links keep their properties. Skip clusters that can't be
+    connected, for example after a killed ``lab down``, but raise MeshkitError if such a cluster is in ``required``.
     """
     _folder().mkdir(parents=True, exist_ok=True)
+    if is_outdated():
+        kill_all(PROCESS)
     if not is_running():
         log = _folder() / "forwarder.log"
         spawn(PROCESS, log, [sys.executable, "-m", "meshkit.lab.wan.forwarder", _folder()])
         hint = f"read the log: less {shlex.quote(str(log))}"
         wait_until(is_running, START_TIMEOUT_S, "the emulated WAN to start", hint=hint)
-    listed = [(node.name, node.index) for node in nodes]
-    _send({"nodes": listed, "required": [node.name for node in required], "default": asdict(default)})
+    names = [cluster.name for cluster in required]
+    _send({"clusters": [asdict(cluster) for cluster in clusters], "required": names, "default": asdict(default)})
 
 
 def stop() -> None:
@@ -47,28 +54,28 @@ def stop() -> None:
     mounts.delete(_folder())
 
 
-def set_link(a: Node, b: Node, change: LinkChange) -> Link:
-    """Change the link between two clusters in both directions. Return the new properties from ``a`` to ``b``."""
+def set_link(a: End, b: End, change: LinkChange) -> None:
+    """Change the link between two ends in both directions."""
     _set(a, b, change)
-    return _set(b, a, change)[(a.name, b.name)]
+    _set(b, a, change)
 
 
-def cut(a: Node, b: Node, *, one_way: bool = False) -> None:
-    """Drop all packets between two clusters, or only packets from ``a`` to ``b``."""
+def cut(a: End, b: End, *, one_way: bool = False) -> None:
+    """Drop all packets between two ends, or only packets from ``a`` to ``b``."""
     _set(a, b, LinkChange(cut=True))
     if not one_way:
         _set(b, a, LinkChange(cut=True))
 
 
-def heal(a: Node, b: Node) -> None:
-    """Forward packets between two clusters again after ``cut``, in both directions."""
+def heal(a: End, b: End) -> None:
+    """Forward packets between two ends again after ``cut``, in both directions."""
     _set(a, b, LinkChange(cut=False))
     _set(b, a, LinkChange(cut=False))
 
 
 def links() -> dict[tuple[str, str], Link]:
-    """Return the properties of all links by source cluster and target cluster."""
-    return {(a, b): Link(**link) for a, b, link in _send({})}
+    """Return the properties of all links by the names of their ends. Nodes and zones have only changed links."""
+    return {(a, b): Link(**link) for a, b, link in _send({})["links"]}
 
 
 def is_running() -> bool:
@@ -80,17 +87,26 @@ def is_running() -> bool:
     return True
 
 
-def _set(a: Node, b: Node, change: LinkChange) -> dict[tuple[str, str], Link]:
-    response = _send({"pair": (a.name, b.name), "change": asdict(change)})
-    return {(x, y): Link(**link) for x, y, link in response}
+def is_outdated() -> bool:
+    """Return whether an older meshkit started the process that emulates the WAN."""
+    return is_running() and _send({}).get("protocol", 1) < PROTOCOL
+
+
+def get_name(end: End) -> str:
+    """Return the name under which ``links`` lists an end."""
+    return end.name if end else EVERYTHING
+
+
+def _set(a: End, b: End, change: LinkChange) -> None:
+    _send({"pair": (get_name(a), get_name(b)), "change": asdict(change)})
 
 
 def _folder() -> Path:
     return lab_folder() / "wan"
 
 
-def _send(request: dict[str, Any]) -> list[Any]:
-    """Send a request to the process that emulates the WAN, and return the links in the response."""
+def _send(request: dict[str, Any]) -> dict[str, Any]:
+    """Send a request to the process that emulates the WAN, and return the response."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(RESPONSE_TIMEOUT_S)
     try:
@@ -107,5 +123,4 @@ def _send(request: dict[str, Any]) -> list[Any]:
         connection.close()
     if "error" in response:
         raise MeshkitError(response["error"], response.get("hint", ""), response.get("detail", ""))
-    found: list[Any] = response["links"]
-    return found
+    return dict(response)

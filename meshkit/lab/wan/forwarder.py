@@ -1,6 +1,6 @@
-"""Forward packets between lab nodes, with the delay, loss and MTU of each link.
+"""Forward packets between lab clusters and nodes, with the properties of each link.
 
-``control.py`` connects nodes and changes links with requests over a Unix socket. Each request is one line of JSON.
+``control.py`` connects clusters and changes links with requests over a Unix socket. Each request is one line of JSON.
 """
 
 from __future__ import annotations
@@ -11,38 +11,32 @@ import json
 import os
 import select
 import socket
-import struct
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from meshkit.errors import MeshkitError
-from meshkit.lab.command import run
-from meshkit.lab.topology import POD_RANGES, Node
+from meshkit.lab import places
+from meshkit.lab.topology import Cluster, Node
+from meshkit.lab.wan import devices, node_links
 from meshkit.lab.wan import packet as ip
+from meshkit.lab.wan.devices import Tun
 from meshkit.lab.wan.link import Link, LinkChange
-from meshkit.lab.wan.schedule import QUEUE_LIMIT, Direction, PacketQueue
+from meshkit.lab.wan.node_links import Pair
+from meshkit.lab.wan.schedule import Direction, PacketQueue
+
+PROTOCOL = 2
+"""Version of the requests. ``control.py`` replaces a process that an older meshkit started."""
 
 BATCH = 64
 """Maximum number of packets to read from one device before reading from the next device."""
 
 IDLE_S = 60.0
 PRIORITY = -15
-Pair = tuple[str, str]
-
-TUNSETIFF = 0x400454CA
-IFF_TUN = 0x0001
-IFF_NO_PI = 0x1000
-DEVICE = "wan0"
-CLUSTERS = "10.99.0.0/16"
-POD_TABLE = "150"
-"""Routing table with the pod ranges of other clusters. Only nodes with routed pods use it."""
-
-MTU = 1500
-MAX_SIZE = 65_536
 
 
 class Forwarder:
@@ -50,17 +44,19 @@ class Forwarder:
 
     def __init__(self, folder: Path) -> None:
         self._file = folder / "links.json"
+        self._places: dict[str, places.Place] = {}
         self._tuns: dict[str, Tun] = {}
-        self._by_address: dict[bytes, str] = {}
-        self._by_pod_prefix: dict[bytes, str] = {}
+        self._detours: dict[Node, tuple[Tun, Tun]] = {}
+        self._readers: dict[int, tuple[Tun, Callable[[bytes], None]]] = {}
+        self._by_prefix: dict[bytes, str] = {}
         self._directions: dict[Pair, Direction] = {}
         self._schedule = PacketQueue()
 
     def handle(self, request: dict[str, Any]) -> object:
         """Handle a request from ``control.py``. Return all links with their properties."""
-        if "nodes" in request:
-            default = Link(**request["default"])
-            errors = self._connect([Node(name, index) for name, index in request["nodes"]], default)
+        if "clusters" in request:
+            clusters = [Cluster(**fields) for fields in request["clusters"]]
+            errors = self._connect(clusters, Link(**request["default"]))
             for name in request.get("required", ()):
                 if name in errors:
                     raise errors[name]
@@ -73,44 +69,55 @@ class Forwarder:
         while True:
             due = self._schedule.next_due()
             wait = IDLE_S if due is None else max(due - time.monotonic(), 0.0)
-            devices = {tun.fd: tun for tun in self._tuns.values()}
             # select() is exact to the microsecond, epoll only to the millisecond.
-            readable, _, _ = select.select([listener.fileno(), *devices], [], [], wait)
+            readable, _, _ = select.select([listener.fileno(), *self._readers], [], [], wait)
             for fd in readable:
-                if fd in devices:
-                    self._read(devices[fd])
-                else:
-                    self._accept(listener)
+                if fd in self._readers:
+                    self._read(*self._readers[fd])
             for device, packet in self._schedule.due(time.monotonic()):
-                tun = devices.get(device)
-                if tun:
-                    tun.write(packet)
+                if device in self._readers:
+                    self._readers[device][0].write(packet)
+            if listener.fileno() in readable:
+                self._accept(listener)
 
-    def _read(self, tun: Tun) -> None:
+    def _read(self, tun: Tun, forward: Callable[[bytes], None]) -> None:
         for _ in range(BATCH):
             packet = tun.read()
             if not packet:
                 return
-            self._route(tun, packet)
+            if ip.is_ipv4(packet):
+                forward(packet)
 
-    def _route(self, tun: Tun, packet: bytes) -> None:
+    def _route(self, name: str, packet: bytes) -> None:
         """Forward a packet to the cluster that owns its destination address. Drop packets with a forged source."""
-        if not ip.is_ipv4(packet) or self._find_owner(ip.source(packet)) != tun.node.name:
+        if self._find_owner(ip.source(packet)) != name:
             return
         target = self._find_owner(ip.destination(packet))
-        direction = self._directions.get((tun.node.name, target or ""))
+        direction = self._directions.get((name, target or ""))
         if target is None or direction is None:
             return
         forwarded = ip.decrement_ttl(packet)
         if forwarded is None:
-            self._reply(tun, direction, ip.time_exceeded(packet))
+            self._reply(self._tuns[name], direction, ip.time_exceeded(packet))
         elif len(packet) > direction.link.mtu:
-            self._drop_large(tun, direction, packet)
+            self._drop_large(self._tuns[name], direction, packet)
         else:
             self._schedule.add(direction, forwarded, self._tuns[target].fd, time.monotonic())
 
+    def _pass(self, node: Node, rules: Sequence[node_links.Rule], packet: bytes, *, is_outbound: bool) -> None:
+        """Forward a packet to the other end of a node's detour."""
+        source, target = self._detours[node] if is_outbound else reversed(self._detours[node])
+        peer = ip.destination(packet) if is_outbound else ip.source(packet)
+        direction = node_links.choose(rules, peer, is_outbound=is_outbound)
+        if direction is None:
+            target.write(packet)
+        elif len(packet) > direction.link.mtu:
+            self._drop_large(source, direction, packet)
+        else:
+            self._schedule.add(direction, packet, target.fd, time.monotonic())
+
     def _find_owner(self, address: bytes) -> str | None:
-        return self._by_address.get(address) or self._by_pod_prefix.get(address[:2])
+        return self._by_prefix.get(address[:3]) or self._by_prefix.get(address[:2])
 
     def _drop_large(self, tun: Tun, direction: Direction, packet: bytes) -> None:
         """Drop a packet that exceeds the link's MTU. Notify the sender, unless the link is an MTU black hole."""
@@ -119,24 +126,24 @@ class Forwarder:
             self._reply(tun, direction, ip.fragmentation_needed(packet, direction.link.mtu))
 
     def _reply(self, tun: Tun, direction: Direction, packet: bytes | None) -> None:
-        """Send an ICMP error to a node without delay. Do nothing if ``packet`` is None or the link is cut."""
+        """Send an ICMP error without delay. Do nothing if ``packet`` is None or the link is cut."""
         if packet and not direction.link.cut:
             tun.write(packet)
 
-    def _connect(self, nodes: Sequence[Node], default: Link) -> dict[str, MeshkitError]:
-        """Connect these nodes and disconnect all others. Return an error for each node that can't be connected.
+    def _connect(self, clusters: Sequence[Cluster], default: Link) -> dict[str, MeshkitError]:
+        """Connect these clusters and disconnect all others. Return an error for each cluster that can't be connected.
 
-        New links get the properties in ``default``. Existing links don't change, even if their node has an error.
+        New links get the properties in ``default``. Existing links don't change, even if their cluster has an error.
         """
-        wanted = {node.name: node for node in nodes}
-        errors = {}
+        wanted = {cluster.name: cluster for cluster in clusters}
         for name, tun in list(self._tuns.items()):
-            if wanted.get(name) != tun.node or not tun.is_alive():
-                tun.close()
-                del self._tuns[name]
-        for name, node in wanted.items():
+            if name not in wanted or wanted[name].index != self._places[name].cluster.index or not tun.is_alive():
+                self._tuns.pop(name).close()
+        self._places = {place.name: place for place in places.list_places(clusters)}
+        errors = {}
+        for name in wanted.keys() - self._tuns.keys():
             try:
-                self._tuns[name] = self._tuns.get(name) or Tun(node)
+                self._tuns[name] = devices.open_cluster(wanted[name])
             except MeshkitError as error:
                 errors[name] = MeshkitError(
                     f"can't connect {name} to the emulated WAN: {error}",
@@ -144,20 +151,45 @@ class Forwarder:
                     detail=error.detail,
                 )
                 sys.stderr.write(f"{errors[name]}\n{error.detail}\n")
-        self._by_address = {socket.inet_aton(tun.node.address): name for name, tun in self._tuns.items()}
-        self._by_pod_prefix = {_get_pod_prefix(tun.node): name for name, tun in self._tuns.items()}
-        saved = self._saved()
-        pairs = [(a, b) for a in wanted for b in wanted if a != b]
-        self._directions = {pair: self._directions.get(pair) or Direction(saved.get(pair, default)) for pair in pairs}
+        self._by_prefix = {prefix: name for name in self._tuns for prefix in _get_prefixes(wanted[name])}
+        links = {(a, b): default for a in wanted for b in wanted if a != b}
+        links |= {pair: link for pair, link in self._saved().items() if self._has_ends(pair)}
+        self._directions = {pair: self._directions.get(pair) or Direction(link) for pair, link in links.items()}
         self._save()
+        self._update_readers()
         return errors
 
     def _change(self, pair: Pair, change: LinkChange) -> None:
-        direction = self._directions.get(pair)
-        if direction is None:
+        if not self._has_ends(pair):
             raise MeshkitError(f"the emulated WAN has no link from {pair[0]} to {pair[1]}")
-        direction.link = change.applied(direction.link)
+        both = (pair, (pair[1], pair[0]))
+        directions = [self._directions.setdefault(way, Direction(Link())) for way in both]
+        directions[0].link = change.applied(directions[0].link)
+        if not all(name in self._places and self._places[name].is_cluster for name in pair):
+            if all(direction.link == Link() for direction in directions):
+                self._directions = {way: found for way, found in self._directions.items() if way not in both}
+            self._update_readers()
         self._save()
+
+    def _has_ends(self, pair: Pair) -> bool:
+        return pair[0] != pair[1] and all(name in self._places or name == places.EVERYTHING for name in pair)
+
+    def _update_readers(self) -> None:
+        """Give each node with changed links a detour, remove all other detours, and read from all devices."""
+        rules = node_links.create_rules(self._directions, self._places)
+        for node, ends in list(self._detours.items()):
+            if node not in rules or not all(end.is_alive() for end in ends):
+                for end in self._detours.pop(node):
+                    end.close()
+        for node in rules.keys() - self._detours.keys():
+            try:
+                self._detours[node] = devices.open_node(node)
+            except MeshkitError as error:  # the node gets its detour when it starts
+                sys.stderr.write(f"can't connect {node.name}: {error}\n{error.detail}\n")
+        self._readers = {tun.fd: (tun, partial(self._route, name)) for name, tun in self._tuns.items()}
+        for node, (inner, outer) in self._detours.items():
+            self._readers[inner.fd] = inner, partial(self._pass, node, rules[node], is_outbound=True)
+            self._readers[outer.fd] = outer, partial(self._pass, node, rules[node], is_outbound=False)
 
     def _saved(self) -> dict[Pair, Link]:
         try:
@@ -166,9 +198,9 @@ class Forwarder:
             return {}
 
     def _save(self) -> None:
-        partial = self._file.with_suffix(".partial")
-        partial.write_text(json.dumps([[*pair, asdict(d.link)] for pair, d in self._directions.items()]))
-        partial.replace(self._file)
+        temporary = self._file.with_suffix(".partial")
+        temporary.write_text(json.dumps([[*pair, asdict(d.link)] for pair, d in self._directions.items()]))
+        temporary.replace(self._file)
 
     def _accept(self, listener: socket.socket) -> None:
         """Accept a connection and respond to one request. Disconnect clients that send no request within a second."""
@@ -181,60 +213,16 @@ class Forwarder:
 
     def _respond(self, line: str) -> dict[str, object]:
         try:
-            return {"links": self.handle(json.loads(line))}
+            return {"links": self.handle(json.loads(line)), "protocol": PROTOCOL}
         except MeshkitError as error:
             return {"error": str(error), "hint": error.hint, "detail": error.detail}
         except (OSError, ValueError, TypeError) as error:
             return {"error": str(error)}
 
 
-class Tun:
-    """A tun device in a node's network namespace. Linux deletes the device when this process closes it or ends."""
-
-    def __init__(self, node: Node) -> None:
-        self.node = node
-        self.fd = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
-        try:
-            self._configure(node)
-        except BaseException:
-            os.close(self.fd)
-            raise
-
-    def _configure(self, node: Node) -> None:
-        name = f"meshkitwan{node.index}"
-        fcntl.ioctl(self.fd, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI))
-        run("ip", "link", "set", name, "netns", node.namespace, "name", DEVICE)
-        inside = ("ip", "-n", node.namespace)
-        # The default queue of 500 packets drops a tenth of a download's packets, because TCP sends them in bursts.
-        run(*inside, "link", "set", DEVICE, "mtu", str(MTU), "txqueuelen", str(QUEUE_LIMIT), "up")
-        run(*inside, "route", "replace", CLUSTERS, "dev", DEVICE, "src", node.address)
-        for pods in POD_RANGES:
-            run(*inside, "route", "replace", pods, "dev", DEVICE, "src", node.address, "table", POD_TABLE)
-
-    def is_alive(self) -> bool:
-        """Return whether the device still exists. Linux deletes the device with the node's network namespace."""
-        listed = run("ip", "-json", "-n", self.node.namespace, "link", "show", check=False)
-        return any(link["ifname"] == DEVICE for link in json.loads(listed or "[]"))
-
-    def read(self) -> bytes:
-        """Return the next packet from the node, or ``b""`` if no packet is available."""
-        try:
-            return os.read(self.fd, MAX_SIZE)
-        except (BlockingIOError, OSError):
-            return b""
-
-    def write(self, packet: bytes) -> None:
-        """Send a packet to the node. Drop the packet if the device is full or was deleted."""
-        with contextlib.suppress(OSError):
-            os.write(self.fd, packet)
-
-    def close(self) -> None:
-        """Close the device, which deletes it."""
-        os.close(self.fd)
-
-
-def _get_pod_prefix(node: Node) -> bytes:
-    return socket.inet_aton(node.pod_cidr.removesuffix("/16"))[:2]
+def _get_prefixes(cluster: Cluster) -> tuple[bytes, bytes]:
+    """Return the first bytes of the addresses of a cluster's nodes, and of its pods."""
+    return socket.inet_aton(cluster.address)[:3], socket.inet_aton(cluster.pod_cidr.removesuffix("/16"))[:2]
 
 
 def main(folder: Path) -> None:

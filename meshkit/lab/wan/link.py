@@ -6,6 +6,7 @@ import re
 from dataclasses import dataclass, replace
 from typing import Any
 
+from meshkit.config import rates
 from meshkit.errors import UsageError
 
 # Smallest and largest MTU of a link in bytes. All hosts must accept 576 bytes (RFC 791).
@@ -28,6 +29,9 @@ class Link:
     mtu_blackhole: bool = False
     """Whether packets that exceed the MTU are dropped without an ICMP error."""
 
+    rate: float = 0.0
+    """Bandwidth in bits per second, including IP headers. 0 is unlimited."""
+
 
 @dataclass(frozen=True)
 class LinkChange:
@@ -39,6 +43,7 @@ class LinkChange:
     mtu: int | None = None
     cut: bool | None = None
     mtu_blackhole: bool | None = None
+    rate: float | None = None
 
     def applied(self, link: Link) -> Link:
         """Return a copy of ``link`` with the new values."""
@@ -62,6 +67,16 @@ def parse_loss(text: str) -> float:
     if not 0 <= fraction <= 1:
         raise UsageError(f"invalid packet loss: {text!r}", hint="use a percentage or a fraction: 0.1% or 0.001")
     return fraction
+
+
+def parse_rate(text: str) -> float:
+    """Return a rate such as ``40mbit`` in bits per second, or 0 for ``off``. Raise UsageError if it is invalid."""
+    if text.strip() in {"off", "0"}:
+        return 0.0
+    try:
+        return rates.parse_rate(text)
+    except UsageError as error:
+        raise UsageError(error.message, hint=f"{error.hint}. To remove the limit, use: --rate off") from error
 
 
 def parse_mtu(text: str) -> int:

@@ -1,4 +1,4 @@
-"""Apply the delay, jitter and loss of links to packets.
+"""Apply the delay, jitter, loss and rate of links to packets.
 
 Packets in the same direction of a link stay in order, even with jitter, because TCP treats reordered packets as lost.
 """
@@ -9,23 +9,24 @@ import heapq
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
 from meshkit.lab.wan.link import Link
 
 QUEUE_LIMIT = 20_000
 """Maximum number of packets in flight in one direction of a link. Further packets are dropped."""
 
-Key = TypeVar("Key")
+BUFFER_S = 0.05
+"""Smallest buffer before a link with a rate, as the time to send its content. It grows to one round trip (RFC 3439)."""
 
 
 @dataclass
 class Direction:
-    """One direction of a link between two clusters, with its properties."""
+    """One direction of a link, with its properties."""
 
     link: Link
     last_due: float = 0.0
     in_flight: int = 0
+    busy_until: float = 0.0
 
 
 class PacketQueue:
@@ -42,6 +43,11 @@ class PacketQueue:
         is_lost = link.loss and self._rng.random() < link.loss
         if link.cut or is_lost or direction.in_flight >= QUEUE_LIMIT:
             return
+        if link.rate:
+            if direction.busy_until - now > max(BUFFER_S, 2 * link.delay_s):
+                return
+            now = max(now, direction.busy_until) + len(packet) * 8 / link.rate
+            direction.busy_until = now
         jitter = self._rng.uniform(-link.jitter_s, link.jitter_s) if link.jitter_s else 0.0
         due = max(now + max(link.delay_s + jitter, 0.0), direction.last_due)
         direction.last_due = due

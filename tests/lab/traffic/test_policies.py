@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.lab.topology import Node
+from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.traffic import policies
 from meshkit.lab.traffic.pods import Pod
 
@@ -113,11 +113,11 @@ def test_policies_add_up_and_both_ends_must_allow() -> None:
 
 
 def test_unknown_pods_are_blocked_only_in_directions_with_policies() -> None:
-    node = Node("aks", 1)
+    node = Node(Cluster("aks", 1))
     chains = policies.create_chains(node, create_cluster({"podSelector": WEB}))
     assert chains[policies.INGRESS] == [
         "ip daddr { 10.151.0.3, 10.151.0.4, 10.151.0.5 } return",
-        "ip daddr 10.151.0.0/16 drop",
+        "ip daddr 10.151.0.0/24 drop",
     ]
     assert chains[policies.EGRESS] == []
     assert policies.create_chains(node, create_cluster()) == {}

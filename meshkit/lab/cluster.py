@@ -1,0 +1,140 @@
+"""Start and delete the processes of a lab cluster: its control plane, its cloud and its nodes."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from meshkit.events import Observer, Progress
+from meshkit.lab import addons, api, components, configs, mounts, network, node, pki
+from meshkit.lab.command import kill_all, spawn
+from meshkit.lab.components import CLOUD, TRAFFIC
+from meshkit.lab.toolchain import tool
+from meshkit.lab.topology import Cluster, Node
+from meshkit.lab.traffic import firewall, settings
+from meshkit.runtime.threads import Pool
+
+TASK = "start cluster"
+
+
+def up(cluster: Cluster, archives: Sequence[Path], observe: Observer) -> bool:
+    """Start a cluster, or restart the parts with missing processes, and wait until CoreDNS is ready.
+
+    Stopped nodes stay stopped. Return False if the cluster was already running.
+    """
+    if is_running(cluster):
+        return False
+    needs_control_plane = not cluster.has_zones or not _has_control_plane(cluster)
+    if needs_control_plane:
+        kill_all(cluster.name)
+    if not cluster.folder.exists():
+        for each in cluster.nodes:
+            mounts.delete(configs.runtime_folder(each))
+    pki.ensure(cluster)
+    nodes = [each for each in cluster.nodes if not node.is_stopped(each) and not node.is_running(each)]
+    started: dict[str, int] = {}
+    with Pool(len(nodes) + 1) as pool:
+        boots = {each: pool.submit(node.boot, each, archives) for each in nodes}
+        if needs_control_plane:
+            observe(Progress(TASK, "starting the control plane", cluster.name))
+            started = _start_control_plane(cluster)
+        observe(Progress(TASK, "importing images", cluster.name))
+        booted = {each: future.result() for each, future in boots.items()}
+    joined = {each: node.join(each, containerd_pid) for each, containerd_pid in booted.items()}
+    if needs_control_plane:
+        started |= _start_cloud(cluster)
+    observe(Progress(TASK, "waiting for CoreDNS", cluster.name))
+    for each, programs in joined.items():
+        if cluster.has_zones:
+            wait_for_node(each, programs)
+        else:
+            started |= programs
+    components.wait(cluster, lambda: _has_dns(cluster), "CoreDNS", started)
+    return True
+
+
+def wait_for_node(each: Node, programs: dict[str, int]) -> None:
+    """Wait until one of several nodes accepts pods. ``programs`` is the result of ``node.join``."""
+    components.wait(each, lambda: node.is_ready(each), "the node", programs)
+
+
+def configure(cluster: Cluster, change: settings.SettingsChange) -> bool:
+    """Change the firewall and the load balancers of a running cluster, and wait until the settings are in effect.
+
+    Return False if the cluster already had these settings.
+    """
+    file = settings.desired_file(cluster)
+    active = settings.active_file(cluster)
+    old = settings.read(file)
+    new = change.applied(old)
+    settings.write(file, new)
+    controller = components.find_running(cluster).get(TRAFFIC)
+    if controller is None:
+        raise components.create_exit_error(cluster, "traffic")
+
+    def is_active() -> bool:
+        return active.exists() and settings.read(active) == new
+
+    components.wait(cluster, is_active, "the packet filter", {"traffic": controller})
+    return new != old
+
+
+def down(cluster: Cluster) -> None:
+    """Kill a cluster's processes and delete the cluster's files."""
+    kill_all(cluster.name)
+    for each in cluster.nodes:
+        node.remove(each)
+    renamed = cluster.folder.with_name(f"{cluster.name}.gone")
+    mounts.delete(renamed)
+    if cluster.folder.exists():
+        # If this run is killed while deleting the folder, the next "up" must not use the remaining files.
+        cluster.folder.rename(renamed)
+        mounts.delete(renamed)
+
+
+def is_running(cluster: Cluster) -> bool:
+    """Return whether the control plane, CoreDNS and all nodes except the stopped ones are running."""
+    if not _has_control_plane(cluster):
+        return False
+    return all(node.is_stopped(each) or node.is_running(each) for each in cluster.nodes) and _has_dns(cluster)
+
+
+def _has_control_plane(cluster: Cluster) -> bool:
+    if not network.exists(cluster) or not (cluster.folder / "pki").exists():
+        return False
+    running = components.find_running(cluster)
+    return {*configs.CONTROL_PLANE_FLAGS, CLOUD, TRAFFIC} <= running.keys() and api.is_ready(cluster)
+
+
+def _has_dns(cluster: Cluster) -> bool:
+    """Return whether CoreDNS is ready, or may be missing because the user stopped nodes."""
+    return any(map(node.is_stopped, cluster.nodes)) or addons.is_dns_ready(cluster)
+
+
+def _start_control_plane(cluster: Cluster) -> dict[str, int]:
+    started = {name: _spawn(cluster, name) for name in ("etcd", "kube-apiserver")}
+    components.wait(cluster, lambda: api.is_ready(cluster), "the API server", started)
+    started |= {name: _spawn(cluster, name) for name in ("kube-controller-manager", "kube-scheduler")}
+    addons.apply(cluster)
+    return started
+
+
+def _start_cloud(cluster: Cluster) -> dict[str, int]:
+    settings.active_file(cluster).unlink(missing_ok=True)
+    programs = {"cloud": (CLOUD, ""), "traffic": (TRAFFIC, cluster.namespace)}
+    return {
+        name: spawn(
+            cluster.name,
+            components.get_log(cluster, name),
+            [sys.executable, "-m", module, cluster.name],
+            namespace=namespace,
+        )
+        for name, (module, namespace) in programs.items()
+    }
+
+
+def _spawn(cluster: Cluster, name: str) -> int:
+    group = firewall.API_SERVER_GROUP if name == "kube-apiserver" else None
+    command: list[str | Path] = [tool(name), *configs.CONTROL_PLANE_FLAGS[name](cluster)]
+    return spawn(cluster.name, components.get_log(cluster, name), command, namespace=cluster.namespace, group=group)
