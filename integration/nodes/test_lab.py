@@ -76,6 +76,7 @@ def test_nodes_are_ready_in_three_zones(zoned, cluster):
     assert [node["metadata"]["labels"]["topology.kubernetes.io/zone"] for node in nodes] == [
         f"{cluster.name}-{letter}" for letter in "abc"
     ]
+    assert all(node["spec"]["providerID"].startswith("meshkit-lab://") for node in nodes)
     assert all(has_condition(node, "Ready") for node in nodes)
     assert [node["spec"]["podCIDR"] for node in nodes] == [node.pod_cidr for node in cluster.nodes]
 

@@ -52,6 +52,11 @@ def get_labels(node: Node) -> dict[str, str]:
     return labels | ({ZONE_LABEL: node.zone, REGION_LABEL: node.cluster.name} if node.zone else {})
 
 
+def get_provider_id(node: Node) -> str:
+    """Return the ID from which meshkit detects the lab, and preflight detects support for load balancers."""
+    return f"meshkit-lab://{node.name}"
+
+
 def write_containerd(node: Node) -> None:
     """Write the configuration files of containerd and of the pod network."""
     folder = node.folder / "cni"
@@ -83,8 +88,7 @@ def write_kubelet(node: Node) -> None:
             "x509": {"clientCAFile": str(node.cluster.folder / "pki" / "ca.crt")},
         },
         "authorization": {"mode": "Webhook"},
-        # preflight takes a provider ID as a sign that the cluster supports load balancers.
-        "providerID": f"meshkit-lab://{node.name}",
+        "providerID": get_provider_id(node),
         "cgroupDriver": "cgroupfs",
         "cgroupRoot": f"/{cgroups.name(node)}",
         "enforceNodeAllocatable": [],

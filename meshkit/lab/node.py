@@ -39,8 +39,8 @@ def join(node: Node, containerd_pid: int) -> dict[str, int]:
     if node.cluster.has_zones:
         # Kubernetes would assign the address ranges in the order in which the nodes join.
         metadata = {"name": node.name, "labels": configs.get_labels(node)}
-        manifest = {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": {"podCIDR": node.pod_cidr}}
-        api.apply(node.cluster, manifest)
+        spec = {"podCIDR": node.pod_cidr, "providerID": configs.get_provider_id(node)}
+        api.apply(node.cluster, {"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": spec})
     configs.write_kubelet(node)
     commands: dict[str, Sequence[str | Path]] = {
         "kube-proxy": _create_command(node, "kube-proxy"),
