@@ -138,8 +138,8 @@ def _measure(caller: Caller, plan: BandwidthReport, paths: Sequence[Path], setti
         error = outcome.error
         if error and not measurements:
             raise error
-        texts = {"error": error.message, "hint": error.hint} if error else {}
-        directions.append(replace(direction, route=path.route, **texts))
+        routed = replace(direction, route=path.route)
+        directions.append(replace(routed, error=error.message, hint=error.hint) if error else routed)
     return replace(
         plan,
         directions=tuple(directions),

@@ -140,7 +140,7 @@ def open_reader(proxies: Sequence[Proxy]) -> Iterator[ProxyReader]:
 
 def _read_pair(execution: Execution) -> tuple[Counters, Counters]:
     """Return the next two snapshots, or raise MeshkitError."""
-    snapshots = []
+    snapshots: list[Counters] = []
     lines: list[str] = []
     for line in execution.lines(time.monotonic() + TIMEOUT_S, lambda: False):
         if line != END.encode():

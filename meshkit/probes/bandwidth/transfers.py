@@ -116,7 +116,7 @@ def _execute(path: Path, at: Container, role: str, request: dict[str, Any]) -> I
             for line in execution.lines(time.monotonic() + request["lifetime_s"], lambda: False):
                 event = json.loads(line)
                 if event["event"] == "error":
-                    raise _create_error(path, event["code"], event["text"])
+                    raise _create_error(path, event["kind"], event["text"])
                 yield event
             raise MeshkitError(f"the program in pod {at.pod} ended early", hint="run the command again")
 
@@ -181,17 +181,17 @@ def _create_evidence(path: Path, idle: Latency, result: Event) -> Evidence:
     )
 
 
-def _create_error(path: Path, code: str, reason: str) -> MeshkitError:
+def _create_error(path: Path, kind: str, reason: str) -> MeshkitError:
     there = path.destination
-    if code == "in_use":
+    if kind == "in_use":
         return MeshkitError(f"another bandwidth measurement is sending to {there}", hint="wait until it has ended")
-    if code == "foreign" and path.route == MESH:
+    if kind == "foreign" and path.route == MESH:
         text = f"the mesh probe in {there} is from an older version of meshkit"
         return MeshkitError(text, hint="update the mesh probes: meshkit federate")
-    if code == "no_data":
+    if kind == "no_data":
         return MeshkitError(reason, hint="check whether the path drops large packets, with a probe of mechanism path")
-    if code in ("broken", "not_listening"):
-        what = "a connection broke during the test" if code == "broken" else f"can't start the receiver in {there}"
+    if kind in ("broken", "not_listening"):
+        what = "a connection broke during the test" if kind == "broken" else f"can't start the receiver in {there}"
         return MeshkitError(f"{what}: {reason}", hint="run the command again")
     if path.route == MESH:
         return MeshkitError(f"can't connect through the mesh: {reason}", "find the broken layer: meshkit probe matrix")

@@ -18,11 +18,11 @@ NO_ROUTE_STATUSES = (b"200", b"403")
 
 
 class TransferError(Exception):
-    """A failure with a ``code`` that selects the hint: ``not_connected``, ``foreign``, ``broken`` or ``no_data``."""
+    """A failure with a ``kind`` that selects the hint: ``not_connected``, ``foreign``, ``broken`` or ``no_data``."""
 
-    def __init__(self, code: str, text: str) -> None:
+    def __init__(self, kind: str, text: str) -> None:
         super().__init__(text)
-        self.code = code
+        self.kind = kind
 
 
 @dataclass(frozen=True)
@@ -48,8 +48,8 @@ def connect(target: Target, kinds: Sequence[str]) -> Iterator[list[socket.socket
                     _check_response(target, connection)
             except (OSError, TransferError) as error:
                 if time.monotonic() >= until:
-                    code = error.code if isinstance(error, TransferError) else "not_connected"
-                    raise TransferError(code, describe(error)) from error
+                    kind = error.kind if isinstance(error, TransferError) else "not_connected"
+                    raise TransferError(kind, describe(error)) from error
             else:
                 yield connections
                 return
@@ -79,6 +79,6 @@ def _check_response(target: Target, connection: socket.socket) -> None:
             raise TransferError("not_connected", "the connection was closed without a response")
         head += part
     if not hmac.compare_digest(wire.get_header(head, wire.SECRET_HEADER), target.receiver_secret.encode()):
-        code = "foreign" if head[9:12] in NO_ROUTE_STATUSES else "not_connected"
-        raise TransferError(code, "another program responded instead of the receiver")
+        kind = "foreign" if head[9:12] in NO_ROUTE_STATUSES else "not_connected"
+        raise TransferError(kind, "another program responded instead of the receiver")
     connection.setblocking(False)  # noqa: FBT003 - it takes no keywords

@@ -33,7 +33,7 @@ def main() -> None:
         else:
             _receive(request)
     except TransferError as error:
-        _emit("error", code=error.code, text=str(error))
+        _emit("error", kind=error.kind, text=str(error))
 
 
 def _send(request: dict[str, Any]) -> None:
@@ -53,8 +53,8 @@ def _receive(request: dict[str, Any]) -> None:
     try:
         server = receiver.Receiver(receiver.Settings(**request))
     except OSError as error:
-        code = "in_use" if error.errno == errno.EADDRINUSE else "not_listening"
-        raise TransferError(code, os.strerror(error.errno or 0).lower()) from error
+        kind = "in_use" if error.errno == errno.EADDRINUSE else "not_listening"
+        raise TransferError(kind, os.strerror(error.errno or 0).lower()) from error
     _emit("listening", port=server.port)
     server.run()
 
