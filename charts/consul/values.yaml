@@ -101,6 +101,8 @@ meshGateway:
     source: Static
     static: ""
     port: 443
+  # Time for each of five attempts to connect. It must be longer than the round trip to all other clusters (here only).
+  connectTimeoutMs: 1000
   # The gateway's token (here only).
   aclToken: {secretName: "", secretKey: token}
   annotations: ""

@@ -314,6 +314,7 @@ class Mesh(ExitStack):
         datacenters = {each.datacenter: Datacenter(each.datacenter, each.datacenter) for each in self._places}
         federation = Federation("test", tuple(datacenters.values()), exposures=tuple(self.exposures.values()))
         config = proxy_config.create_config(federation, datacenters[place.datacenter], place)
+        del config["gateway_pods"]  # the agent would ask the machine's DNS server
         for peer in config["peers"].values():
             peer.update(host="127.0.0.1", port=self.links[peer["datacenter"]].port)
         for port in config["imports"]:

@@ -35,7 +35,10 @@ def main():
     server.agent.start()
     threading.Thread(target=server.serve_forever, daemon=True).start()
     for line in sys.stdin:
-        vars(server.agent.view).update(json.loads(line))
+        fields = json.loads(line)
+        if "gateway_pods" in fields:
+            fields["gateway_pods"] = tuple(map(tuple, fields["gateway_pods"]))
+        vars(server.agent.view).update(fields)
         server.agent._changed.set()
 
 

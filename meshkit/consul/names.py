@@ -23,6 +23,7 @@ CONSUL_RELEASE = "consul"
 SERVERS = "consul-server"
 GATEWAY = "consul-mesh-gateway"
 PROBE = "mesh-probe"
+GATEWAY_PODS = "consul-mesh-gateway-pods"
 SERVER_API = "consul-server-api"
 """The Service for the servers' HTTPS and gRPC ports."""
 

@@ -26,14 +26,14 @@ from meshkit.expose import (
 )
 from meshkit.expose.pod.names import PROXY, RULES
 from meshkit.expose.proxy_config import find_places, get_identity
-from meshkit.expose.proxy_objects import OWN_KINDS, SELECTOR
+from meshkit.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE, OWN_KINDS, SELECTOR
 from meshkit.federation.context import Context
 from meshkit.federation.manifests import find_difference
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.pods import PodError, get_unready_reason
 from meshkit.fleet.protected_objects import is_own_secret
 from meshkit.fleet.steps import Step
-from meshkit.kubernetes import get_value, kubectl
+from meshkit.kubernetes import get_value, kubectl, parse_version
 from meshkit.model.changes import Change
 from meshkit.model.exposure import Place
 from meshkit.model.federation import Datacenter
@@ -114,6 +114,8 @@ def _compare(
         ("delete", ref, each) for ref, each in found.items() if ref not in needed and proxy_objects.is_own(each)
     )
     for ref, manifest in wanted.items():
+        if ref.kind == "PodDisruptionBudget" and not _has_eviction_policy(context.kube[dc.name], found.get(ref)):
+            del manifest["spec"][EVICTION_POLICY]
         if ref not in found:
             yield "create", ref, manifest
             continue
@@ -122,6 +124,13 @@ def _compare(
             manifest["spec"]["replicas"] = proxy_objects.choose_replicas(settings, found[ref])
         if find_difference(manifest, found[ref] | {key: manifest[key] for key in ("apiVersion", "kind")}):
             yield "update", ref, manifest
+
+
+def _has_eviction_policy(kube: Kube, budget: Manifest | None) -> bool:
+    """Return whether a cluster's budgets have the field for unready pods. Assume that an unknown version has it."""
+    if get_value(budget, f"spec.{EVICTION_POLICY}"):
+        return True
+    return (parse_version(kube.version()) or EVICTION_POLICY_SINCE) >= EVICTION_POLICY_SINCE
 
 
 def _read_objects(kube: Kube, namespace: str, refs: Iterable[Ref]) -> dict[Ref, Manifest]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import asdict
 
 from meshkit.config import proxy_settings
-from meshkit.consul.names import GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
+from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_PODS, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.expose.pod.names import MESH_PORT, PROXY
 from meshkit.expose.pod.view import Export, Import, Json, Peer
 from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings
@@ -37,7 +37,7 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
     """Return the configuration of a namespace's proxies, with a digest that they report after applying it."""
     called = [each for each in federation.exposures if place in each.callers]
     served = [each for each in federation.exposures if place in each.servers]
-    config = {
+    config: Json = {
         "identity": get_identity(place),
         "datacenter": dc.name,
         "consul": f"{SERVER_API}.{dc.namespace}.svc:{HTTPS_PORT}",
@@ -46,6 +46,8 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
         "exports": [_create_export(each, port, dc) for each in served for port in each.ports],
         "limits": get_limits(federation.get_proxy_settings(place)),
     }
+    if not federation.official:
+        config["gateway_pods"] = {"host": f"{GATEWAY_PODS}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}
     return {**config, "digest": hashlib.sha256(json.dumps(config).encode()).hexdigest()[:16]}
 
 

@@ -41,6 +41,11 @@ SETTINGS = "meshkit.dev/settings"
 VERSION = "meshkit.dev/version"
 """The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
 
+EVICTION_POLICY = "unhealthyPodEvictionPolicy"
+"""Without this field of the budget, two unready proxies would block the drains of their nodes."""
+
+EVICTION_POLICY_SINCE = (1, 27)
+
 OWN_KINDS = (
     "Service",
     "Deployment",
@@ -117,7 +122,8 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     ]
     yield create("Service", spec={"selector": POD_LABELS, "ports": mesh_ports})
     yield create_deployment(federation, dc, place)
-    yield create("PodDisruptionBudget", spec={"maxUnavailable": 1, "selector": {"matchLabels": POD_LABELS}})
+    budget = {"maxUnavailable": 1, "selector": {"matchLabels": POD_LABELS}, EVICTION_POLICY: "AlwaysAllow"}
+    yield create("PodDisruptionBudget", spec=budget)
     for each in (each for each in called if not each.is_from_chart(place)):
         ports = [
             {

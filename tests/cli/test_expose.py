@@ -53,6 +53,17 @@ def snapshot(world):
     )
 
 
+@pytest.mark.parametrize(("version", "policy"), [("v1.26.9", None), ("v1.27.0-eks-1", "AlwaysAllow")])
+def test_unready_proxies_block_no_drain_where_kubernetes_supports_it(run, world, version, policy):
+    world.clusters["aks"].gitversion = version
+    run(EXPOSE)
+
+    budget = world.clusters["aks"].find(Ref("PodDisruptionBudget", PROXY, "web"))
+
+    assert budget["spec"].get("unhealthyPodEvictionPolicy") == policy
+    assert json.loads(run(f"{EXPOSE} -o json"))["changes"] == []
+
+
 def test_expose_lists_and_deletes(run, world):
     before = snapshot(world)
     assert "create service/backend in namespace web" in run(f"{EXPOSE} --dry-run")

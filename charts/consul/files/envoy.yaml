@@ -41,6 +41,8 @@ static_resources:
                 stat_prefix: mesh_gateway_local.all-interfaces
                 cluster: none
                 idle_timeout: 0s
+                # Each attempt can reach another node, because Services and load balancers notice a lost one only later.
+                max_connect_attempts: 5
 cluster_manager:
   upstream_bind_config:
     socket_options:

@@ -24,6 +24,10 @@ metadata:
   labels: {{- include "consul.labels" (dict "root" . "component" "mesh-gateway") | nindent 4 }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.27.0-0" .Capabilities.KubeVersion.Version }}
+  # Otherwise, two unready gateways would block the drains of their nodes.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels: {{- include "consul.selector" (dict "root" . "component" "mesh-gateway") | nindent 6 }}
 {{- end }}

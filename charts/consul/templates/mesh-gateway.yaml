@@ -11,7 +11,8 @@
   "Address" "@LAN_ADDRESS@" "Port" (int $gateway.service.port)
   "TaggedAddresses" (dict "lan" $lan "wan" $wan)
   "Meta" (dict "consul-wan-federation" "1")
-  "Proxy" (dict "Config" (dict "envoy_gateway_no_default_bind" true "envoy_gateway_bind_addresses" $bind)) }}
+  "Proxy" (dict "Config" (dict "envoy_gateway_no_default_bind" true "envoy_gateway_bind_addresses" $bind
+    "connect_timeout_ms" (int $gateway.connectTimeoutMs))) }}
 # One registration for all replicas, because they share the Service's address and the public address.
 {{- $registration := dict "Node" $name "Address" "@LAN_ADDRESS@" "Service" $service | toPrettyJson }}
 {{- /* See gateway.sh. An ingress gateway without a config entry counts as an Envoy, but no route leads to it. */}}

@@ -70,4 +70,18 @@ spec:
   selector: {{- include "consul.selector" (dict "root" . "component" "mesh-gateway") | nindent 4 }}
   ports:
     - {name: gateway, port: {{ .Values.meshGateway.service.port }}, targetPort: 8443{{ with .Values.meshGateway.service.nodePort }}, nodePort: {{ . }}{{ end }}}
+---
+# The proxies of exposed Services check each gateway pod, and bypass the other Services while a pod's node is lost.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-mesh-gateway-pods
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "consul.labels" (dict "root" . "component" "mesh-gateway") | nindent 4 }}
+spec:
+  clusterIP: None
+  # AKS's Deployment Safeguards refuse a selector that another Service has.
+  selector: {{- include "consul.podLabels" (dict "root" . "component" "mesh-gateway") | nindent 4 }}
+  ports:
+    - {name: gateway, port: 8443, targetPort: 8443}
 {{- end }}

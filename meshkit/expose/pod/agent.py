@@ -13,7 +13,8 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPException
 
-from meshkit.expose.pod import counters, envoy, peers, readers, routing
+from meshkit.expose.pod import counters, envoy, peers, readers, routing, silent_pods
+from meshkit.expose.pod.detours import DetourPlanner
 from meshkit.expose.pod.endings import Endings
 from meshkit.expose.pod.names import (
     CONFIG_KEY,
@@ -45,6 +46,7 @@ class Agent:
         self._refusals = Refusals()
         self._files = envoy.Files()
         self._peers: dict[str, PeerWatcher] = {}
+        self._planners: dict[str, DetourPlanner] = {}
         self._changed = threading.Event()
         self._is_ready = False
 
@@ -60,11 +62,13 @@ class Agent:
         polls: dict[str, Callable[[], None]] = {
             "consul": readers.ConsulReader(self.view),
             "dns": partial(readers.resolve_peers, self.view),
+            "gateways": partial(silent_pods.resolve_gateways, self.view),
             "hosts": partial(readers.check_hosts, self.view),
             "jwt": readers.KeyReader(self.view),
             "limits": self._read_refusals,
         }
-        for tasks, pause_s in ((watches, 0.1), (polls, POLL_S), ({"envoy": self._apply_changes}, 0)):
+        loops: dict[str, Callable[[], None]] = {"envoy": self._apply_changes, "pods": self._check_pods}
+        for tasks, pause_s in ((watches, 0.1), (polls, POLL_S), (loops, 0)):
             for name, task in tasks.items():
                 threading.Thread(target=self._repeat, args=(name, task, pause_s), daemon=True).start()
 
@@ -93,6 +97,10 @@ class Agent:
                 for each in view.imports
             },
             "open": counters.count_open(),
+            "silent_pods": sorted(address for address, _ in view.silent_pods),
+            "detours": sorted(
+                {view.peers[name]["datacenter"] for name, each in view.detours.items() if each.is_active}
+            ),
             "has_old_pods": view.has_old_pods,
             "limits": dict(view.limits),
             "reached_limits": self._refusals.list_recent(),
@@ -132,6 +140,18 @@ class Agent:
         with suppress(OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
             self._refusals.read()
 
+    def _check_pods(self) -> None:
+        check = silent_pods.PodChecker(self.view)
+        while True:
+            before = self.view.silent_pods
+            check()
+            if before != self.view.silent_pods:
+                listed = ", ".join(sorted(address for address, _ in self.view.silent_pods))
+                sys.stderr.write(f"gateways and proxies that don't respond: {listed or 'none'}\n")
+                self._changed.set()
+            self.errors.pop("pods", None)
+            time.sleep(silent_pods.INTERVAL_S)
+
     def _watch_document(self, task: str, name: str) -> None:
         for data in readers.watch_data("configmaps", name):
             setattr(self.view, task, json.loads(data[CONFIG_KEY]))
@@ -170,6 +190,8 @@ class Agent:
                 self.errors.pop("envoy", None)
 
     def _apply(self, view: View) -> None:
+        self._planners = {name: self._planners.get(name) or DetourPlanner() for name in view.peers.keys() & self._peers}
+        view.detours = {name: each.update(view, name, self._peers[name]) for name, each in self._planners.items()}
         routings = {
             each["key"]: routing.decide(view, each, self._get_watchers(each), self.routings.get(each["key"], Routing()))
             for each in view.imports

@@ -22,7 +22,7 @@ LOG_OPTIONS = (
     *("--file-flush-interval-msec", "200"),
 )
 FIELDS = "%CONNECTION_ID% %UPSTREAM_CONNECTION_ID% %RESPONSE_FLAGS%"
-CALLING_FORMAT = f"ended %UPSTREAM_CLUSTER_RAW% {FIELDS}\n"
+CALLING_FORMAT = f"ended %UPSTREAM_CLUSTER% {FIELDS}\n"
 SERVING_FORMAT = f"ended {{}} {FIELDS}\n"
 """The formats of the line that ends a TCP connection. The second word names its counters."""
 

@@ -3,11 +3,13 @@
 ``to.NAME.PORT.DATACENTER`` leads to another proxy, ``app.NAME.PORT`` to the application, and ``peer.IDENTITY`` carries
 only the agent's requests. ``wire.NAME.PORT.DATACENTER`` carries the encrypted bytes of an HTTP port that several
 datacenters serve. ``tunnel.NAME.PORT.DATACENTER`` carries TCP while a proxy of commit 011abee6 serves the port.
+``around.CLUSTER`` replaces a TCP cluster for new connections while a node is lost, and shares its counters.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from copy import deepcopy
 from http import HTTPStatus
 
 from meshkit.expose.pod.envoy_http import MULTIPLEXED, PINGS, create_http2, create_upstream_options
@@ -26,7 +28,7 @@ from meshkit.expose.pod.envoy_parts import (
 )
 from meshkit.expose.pod.names import ALIVE, OVERFLOW_PORT, SERVICE_HEADER, TUNNEL_PORT, WIRE
 from meshkit.expose.pod.routing import Routings
-from meshkit.expose.pod.view import Export, Import, Json, View
+from meshkit.expose.pod.view import Address, Detour, Export, Import, Json, View
 
 RENEWAL_S = 15
 RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}
@@ -42,6 +44,12 @@ TUNNEL_HTTP2 = create_http2(4 << 20) | PINGS
 STREAMS = 8
 """The streams in one HTTP/2 connection between proxies. A lost packet delays all of them."""
 
+AROUND = "around"
+SHORT_ATTEMPTS = 30
+"""With a lost node, as few as one of six attempts gets through. 30 attempts fail for 0.4% of the connections."""
+
+APPLICATION_ATTEMPTS = 8
+
 UNLIMITED = 1_000_000
 NO_LIMITS = dict.fromkeys(("max_connections", "max_pending_requests", "max_requests", "max_retries"), UNLIMITED)
 KEEPALIVE = {"tcp_keepalive": {"keepalive_time": 60, "keepalive_interval": 15, "keepalive_probes": 4}}
@@ -52,6 +60,38 @@ SOCKET_OPTIONS = {
     "upstream_bind_config": {"socket_options": [UNSENT_LIMIT, RECEIVE_BUFFER]},
 }
 
+AVOID_LOST_PODS = {
+    "connect_timeout": "0.75s",
+    "outlier_detection": {
+        "split_external_local_origin_errors": True,
+        "consecutive_local_origin_failure": 2,
+        "enforcing_consecutive_5xx": 0,
+        "enforcing_success_rate": 0,
+        "enforcing_local_origin_success_rate": 0,
+        "interval": "1s",
+        "base_ejection_time": "10s",
+        "max_ejection_time": "30s",
+        "max_ejection_percent": 50,
+    },
+}
+"""Settings that try another pod soon, and skip a pod after two failed connections. No response counts as a failure."""
+
+
+def get_tcp_cluster(view: View, name: str, identity: str) -> str:
+    """Return the name of the cluster that new connections use instead of the TCP cluster ``name``."""
+    return f"{AROUND}.{name}" if view.get_detour(identity).is_active else name
+
+
+def count_calling_attempts(view: View, identities: Iterable[str]) -> int:
+    """Return how often a proxy tries to connect to one of these peers. Usually, a pod may have just ended."""
+    detours = map(view.get_detour, identities)
+    return SHORT_ATTEMPTS if any(each.is_active and each.connect_timeout_s for each in detours) else 2
+
+
+def count_serving_attempts(view: View, export: Export) -> int:
+    """Return how often a proxy tries to connect to an application."""
+    return APPLICATION_ATTEMPTS if view.has_several_nodes(export) else 2
+
 
 def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
     """Yield all clusters."""
@@ -59,7 +99,9 @@ def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
     for identity, peer in view.peers.items():
         pings = LOCAL_PINGS if peer["datacenter"] == view.config["datacenter"] else WAN_PINGS
         http2 = create_http2(view.limits["window_bytes"]) | pings
-        yield _create_mesh_cluster(view, f"peer.{identity}", identity) | create_upstream_options(http2, RENEWAL)
+        cluster = _create_mesh_cluster(view, f"peer.{identity}", identity) | create_upstream_options(http2, RENEWAL)
+        detour = view.get_detour(identity)
+        yield _renew(_follow(cluster, detour) if detour.is_active else cluster, detour.status_renewals)
     for port in view.imports:
         if port["overflow"]:
             cluster = _create_cluster(f"overflow.{port['key']}", [("127.0.0.1", OVERFLOW_PORT)])
@@ -83,26 +125,55 @@ def _create_application_cluster(view: View, export: Export) -> Json:
     if export["host"]:
         del cluster["upstream_bind_config"]  # a distant host needs large buffers
         cluster |= {"type": "STRICT_DNS", "dns_lookup_family": "V4_PREFERRED"}
+    elif view.has_several_nodes(export):
+        cluster |= AVOID_LOST_PODS
     return cluster
 
 
 def _create_import_clusters(view: View, port: Import, datacenter: str) -> Iterator[Json]:
-    """Yield clusters that don't depend on health or weights. A new cluster would lose track of open connections."""
+    """Yield clusters that don't depend on health or weights. A new TCP cluster would lose track of open connections."""
     path = f"{port['key']}.{datacenter}"
     identity = port["peers"][datacenter]
     has_alternative = len(port["peers"]) > 1
+    detour = view.get_detour(identity)
     if port["protocol"] == "tcp":
         alpn = [get_alpn(port["key"], view.config["identity"]), ANY_TCP_PORT]
         cluster = _create_mesh_cluster(view, f"to.{path}", identity, alpn) | _limit(view, port)
-        yield _add_kill_switch(cluster, path) if has_alternative else cluster
+        for each in _add_detour(cluster, detour):
+            yield _add_kill_switch(each, path) if has_alternative else each
         return
     # The wire exists also while it is unused, so that no request fails when a datacenter is added.
     wire = _create_cluster(f"{WIRE}.{path}", _find_endpoints(view, identity))
-    yield _add_kill_switch(wire, path) if has_alternative else wire
+    for each in _add_detour(wire, detour):
+        yield _add_kill_switch(each, path) if has_alternative else each
     http2 = _get_http2(view, port)
     cluster = _create_mesh_cluster(view, f"to.{path}", identity) | _limit(view, port)
     cluster |= create_upstream_options(http2 and http2 | PINGS | {"max_concurrent_streams": STREAMS}, RENEWAL)
-    yield _send_through(cluster, wire["name"]) if has_alternative else cluster
+    cluster = _renew(_follow(cluster, detour) if detour.is_active else cluster, detour.renewals)
+    yield _send_through(cluster, get_tcp_cluster(view, wire["name"], identity)) if has_alternative else cluster
+
+
+def _add_detour(cluster: Json, detour: Detour) -> Iterator[Json]:
+    """Yield a TCP cluster, and a second one for the detour. Changing the first would disable its kill switch."""
+    yield cluster
+    if detour.gateways or detour.connect_timeout_s:
+        name = cluster["name"]
+        yield _follow(deepcopy(cluster), detour) | {"name": f"{AROUND}.{name}", "alt_stat_name": name}
+
+
+def _follow(cluster: Json, detour: Detour) -> Json:
+    """Return a cluster with the addresses and the timeout of a detour."""
+    changes: Json = {}
+    if detour.gateways:
+        changes["load_assignment"] = _create_cluster(cluster["name"], detour.gateways)["load_assignment"]
+    if detour.connect_timeout_s:
+        changes["connect_timeout"] = f"{detour.connect_timeout_s}s"
+    return cluster | changes
+
+
+def _renew(cluster: Json, count: int) -> Json:
+    """Return an HTTP cluster that changes with ``count``. Envoy then closes each connection after its requests."""
+    return cluster | {"metadata": {"filter_metadata": {"meshkit": {"renewals": count}}}}
 
 
 def _send_through(cluster: Json, wire: str) -> Json:
@@ -172,13 +243,13 @@ def _create_mesh_cluster(view: View, name: str, identity: str, alpn: Sequence[st
     }
 
 
-def _find_endpoints(view: View, identity: str) -> list[tuple[str, int]]:
+def _find_endpoints(view: View, identity: str) -> list[Address]:
     peer = view.peers[identity]
     address = view.addresses.get(peer["host"])
     return [(address, peer["port"])] if address else []
 
 
-def _create_cluster(name: str, endpoints: Sequence[tuple[str, int]]) -> Json:
+def _create_cluster(name: str, endpoints: Sequence[Address]) -> Json:
     hosts = [{"endpoint": {"address": create_address(*endpoint)}} for endpoint in endpoints]
     return {
         "@type": f"{TYPES}config.cluster.v3.Cluster",

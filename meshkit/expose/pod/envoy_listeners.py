@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from meshkit.expose.pod import endings, envoy_http
+from meshkit.expose.pod.envoy_clusters import count_calling_attempts, count_serving_attempts, get_tcp_cluster
 from meshkit.expose.pod.envoy_parts import (
     ANY_TCP_PORT,
     BUFFER,
@@ -101,7 +102,11 @@ def _create_tcp_chains(view: View, export: Export) -> Iterator[Json]:
             yield {
                 "filter_chain_match": {"application_protocols": [get_alpn(key, name) for name in callers]},
                 "filters": [
-                    _create_tcp_proxy(endings.SERVING_FORMAT.format(f"from.{key}.{datacenter}"), cluster=f"app.{key}")
+                    _create_tcp_proxy(
+                        endings.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
+                        cluster=f"app.{key}",
+                        max_connect_attempts=count_serving_attempts(view, export),
+                    )
                 ],
                 "transport_socket": _create_server_tls(
                     [{"exact": view.get_spiffe_id(name, datacenter)} for name in callers]
@@ -129,12 +134,20 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> list[Json]:
     if routing.is_tunneled:
         tunnel = {"hostname": f"{port['name']}:{port['port']}", "headers_to_add": [create_header(SERVICE_HEADER, key)]}
         return [_create_tcp_proxy("", cluster="tunnel", tunneling_config=tunnel)]
-    chosen = [{"name": f"to.{key}.{name}", "weight": weight} for name, weight in routing.weights.items()]
-    return [_create_tcp_proxy(endings.CALLING_FORMAT, weighted_clusters={"clusters": chosen})] if chosen else []
+    chosen = [
+        {"name": get_tcp_cluster(view, f"to.{key}.{name}", port["peers"][name]), "weight": weight}
+        for name, weight in routing.weights.items()
+    ]
+    if not chosen:
+        return []
+    attempts = count_calling_attempts(view, (port["peers"][name] for name in routing.weights))
+    return [
+        _create_tcp_proxy(endings.CALLING_FORMAT, weighted_clusters={"clusters": chosen}, max_connect_attempts=attempts)
+    ]
 
 
-def _create_tcp_proxy(log_format: str, **settings: Any) -> Json:
-    """Return a filter without an idle timeout. It tries to connect twice, because a pod may have just ended."""
+def _create_tcp_proxy(log_format: str, max_connect_attempts: int = 2, **settings: Any) -> Json:
+    """Return a filter without an idle timeout."""
     log = create_extension(
         "log",
         "access_loggers.file.v3.FileAccessLog",
@@ -146,7 +159,7 @@ def _create_tcp_proxy(log_format: str, **settings: Any) -> Json:
         "filters.network.tcp_proxy.v3.TcpProxy",
         stat_prefix="tcp",
         idle_timeout="0s",
-        max_connect_attempts=2,
+        max_connect_attempts=max_connect_attempts,
         access_log=[log] if log_format else [],
         **settings,
     )

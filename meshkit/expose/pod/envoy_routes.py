@@ -5,12 +5,14 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from meshkit.expose.pod.envoy_clusters import count_calling_attempts, count_serving_attempts
 from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.expose.pod.envoy_parts import TYPES, create_header, typed
-from meshkit.expose.pod.names import ALIVE, DIRECT_HEADER, SERVICE_HEADER, STATUS
+from meshkit.expose.pod.names import ALIVE, DIRECT_HEADER, LOSS_HEADER, SERVICE_HEADER, STATUS
 from meshkit.expose.pod.routing import Routing, Routings
 from meshkit.expose.pod.view import Export, Import, Json, View
 
@@ -24,21 +26,18 @@ OVERFLOW_BODY_BYTES = 1 << 20
 PLAIN = create_header("x-forwarded-proto", "http") | {"append_action": "ADD_IF_ABSENT"}
 """Without this header, a proxy of commit 011abee6 would report its own TLS connection to the application."""
 
-FORWARD = {
-    "timeout": "0s",
-    "retry_policy": {"retry_on": "connect-failure,refused-stream,reset-before-request", "num_retries": 1},
-}
+RETRY_ON = "connect-failure,refused-stream,reset-before-request"
 """Retry only requests that the application has certainly not received."""
 
 
 def create_source_routes(view: View, routings: Routings) -> Json:
     """Return the routes to other proxies, for the applications and for the agent."""
     routes = _create_upgrade_refusals()
-    routes += [route for each in view.imports for route in _create_import_routes(each, routings[each["key"]])]
+    routes += [route for each in view.imports for route in _create_import_routes(view, each, routings[each["key"]])]
     routes += [
         {
             "match": _match(f"{STATUS}/{peer}"),
-            "route": {"cluster": f"peer.{peer}"},
+            "route": _create_action(count_calling_attempts(view, [peer])) | {"cluster": f"peer.{peer}"},
             "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
         }
         for peer in view.peers
@@ -53,11 +52,15 @@ def create_source_routes(view: View, routings: Routings) -> Json:
 def create_overflow_routes(view: View, routings: Routings) -> Json:
     """Return routes that choose a datacenter by the number of the attempt. Envoy itself retries only in one cluster."""
     routes = []
-    for key in (each["key"] for each in view.imports if each["overflow"]):
+    for port in (each for each in view.imports if each["overflow"]):
+        key = port["key"]
+        forward = partial(
+            _forward, f"to.{key}", old=routings[key].old, attempts=count_calling_attempts(view, port["peers"].values())
+        )
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
-            routes.append({"match": match, **_forward(f"to.{key}", {name: 1}, routings[key].old)})
-        routes.append({"match": _match(key), **_forward(f"to.{key}", routings[key].weights, routings[key].old)})
+            routes.append({"match": match, **forward({name: 1})})
+        routes.append({"match": _match(key), **forward(routings[key].weights)})
     return _create_table("overflow", routes, request_headers_to_remove=[ATTEMPT_HEADER])
 
 
@@ -92,7 +95,7 @@ def _create_upgrade_refusals() -> list[Json]:
 def _create_export_routes(view: View, export: Export) -> list[Json]:
     key = export["key"]
     guards = _allow(view, export["callers"])
-    forward: Json = {"route": FORWARD | {"cluster": f"app.{key}"}}
+    forward: Json = {"route": _create_action(count_serving_attempts(view, export)) | {"cluster": f"app.{key}"}}
     if export["jwt"]:
         guards["jwt"] = typed("filters.http.jwt_authn.v3.PerRouteConfig", requirement_name=export["name"])
     if export["protocol"] == "tcp":
@@ -113,14 +116,19 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
     return [each | {"typed_per_filter_config": guards} for each in routes]
 
 
-def _create_import_routes(port: Import, routing: Routing) -> list[Json]:
+def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Json]:
     key = port["key"]
+    attempts = count_calling_attempts(view, (port["peers"][name] for name in routing.weights))
     if port["protocol"] == "tcp":
         # Without tunnels, this route serves the agent's test, because only a tunnel reports why a connection fails.
         peers = {port["peers"][name]: weight for name, weight in routing.weights.items()}
-        action = _forward(f"tunnel.{key}", routing.weights) if routing.has_tunnels else _forward("peer", peers)
+        action = (
+            _forward(f"tunnel.{key}", routing.weights)
+            if routing.has_tunnels
+            else _forward("peer", peers, attempts=attempts)
+        )
         return [{"match": _match_connect(key), **action}]
-    forward = _forward(f"to.{key}", routing.weights, routing.old)
+    forward = _forward(f"to.{key}", routing.weights, routing.old, attempts)
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
     if not routing.spares:
         return routes
@@ -140,7 +148,7 @@ def _create_alive_routes(routings: Routings) -> list[Json]:
     ]
 
 
-def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = ()) -> Json:
+def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = (), attempts: int = 2) -> Json:
     """Return the action that sends requests to the clusters ``PREFIX.NAME``, by the weights of the names."""
     if not weights:
         return _respond(HTTPStatus.SERVICE_UNAVAILABLE, "all datacenters are drained\n")
@@ -148,7 +156,16 @@ def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = ())
         {"name": f"{prefix}.{name}", "weight": weight, "request_headers_to_add": [PLAIN] if name in old else []}
         for name, weight in weights.items()
     ]
-    return {"route": FORWARD | {"weighted_clusters": {"clusters": chosen}}}
+    return {"route": _create_action(attempts) | {"weighted_clusters": {"clusters": chosen}}}
+
+
+def _create_action(attempts: int) -> Json:
+    """Return a route's action without its cluster."""
+    pauses = {"base_interval": "0.025s", "max_interval": "0.025s"}
+    return {
+        "timeout": "0s",
+        "retry_policy": {"retry_on": RETRY_ON, "num_retries": attempts - 1, "retry_back_off": pauses},
+    }
 
 
 def _overflow(port: Import, routing: Routing) -> Json:
@@ -173,6 +190,10 @@ def _create_status_routes(view: View) -> list[Json]:
     unchanged = _match(STATUS)
     unchanged["headers"].append({"name": "if-none-match", "string_match": {"exact": tag}})
     headers = [create_header("etag", tag), *([] if view.has_old_pods else [create_header(DIRECT_HEADER, "1")])]
+    if view.silent_pods:
+        headers.append(
+            create_header(LOSS_HEADER, hashlib.sha256(str(sorted(view.silent_pods)).encode()).hexdigest()[:8])
+        )
     common = {"typed_per_filter_config": _allow(view, callers), "response_headers_to_add": headers}
     return [
         {"match": unchanged, "direct_response": {"status": HTTPStatus.NOT_MODIFIED}, **common},

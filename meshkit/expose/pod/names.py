@@ -53,6 +53,9 @@ WIRE = "wire"
 DIRECT_HEADER = "x-meshkit-direct"
 """The header with which a proxy reports that all pods of its namespace accept TCP without a tunnel."""
 
+LOSS_HEADER = "x-meshkit-loss"
+"""The header with which a proxy reports that a gateway or another proxy is silent. Its value identifies these pods."""
+
 READY = "ready"
 NO_PODS = "no ready pods"
 DRAINED = "drained"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+import statistics
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
@@ -16,6 +17,7 @@ from meshkit.expose.pod.names import (
     DIRECT_HEADER,
     DRAINED,
     ERROR_HEADER,
+    LOSS_HEADER,
     READY,
     SERVICE_HEADER,
     STATUS,
@@ -30,6 +32,9 @@ USED_POLL_S = 0.25
 SPARE_POLL_S = 1.0
 TIMEOUT_S = 1.0
 """The time that a peer has to respond, in addition to the three round trips of a new connection."""
+
+RECONNECT_S = 8.0
+"""The silence after which a peer counts as unreachable on all paths, and the agent stops replacing its connection."""
 
 RETURN_S = 3.0
 """The time for which a peer must respond after an outage, so that traffic doesn't follow a flapping link."""
@@ -54,6 +59,9 @@ class PeerWatcher:
         self.polls = 0
         self.is_old: bool | None = None
         """Whether the peer has pods that accept TCP only through tunnels, or None before its first report."""
+        self.loss = ""
+        self.timeouts = 0
+        """The number of timeouts after which a new connection may help."""
         self._silent_since: float | None = None
         self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
         self._times: deque[float] = deque(maxlen=40)
@@ -63,7 +71,7 @@ class PeerWatcher:
     @property
     def report(self) -> tuple[object, ...]:
         """The values whose change needs a new decision."""
-        return self.problem, self.states, self.is_old, self._silent_since
+        return self.problem, self.states, self.is_old, self._silent_since, self.loss, self.timeouts
 
     def get_state(self, key: str) -> str:
         """Return the state of an export."""
@@ -74,6 +82,10 @@ class PeerWatcher:
         since = self._silent_since
         return 0.0 if since is None else time.monotonic() - since
 
+    def get_usual_rtt_s(self) -> float:
+        """Return the median of the recent round trips, which includes the delays of busy proxies."""
+        return statistics.median(self._times.copy() or [TIMEOUT_S])
+
     def poll(self) -> None:
         """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
         began = time.monotonic()
@@ -83,6 +95,8 @@ class PeerWatcher:
             reason = self._request(deadline)
         if reason == TIMEOUT:
             self._silent_since = self._silent_since or began
+            if self._times and self.get_silence_s() < RECONNECT_S:
+                self.timeouts += 1
         elif not reason or reason.startswith("destination"):
             self._silent_since = None
         if reason:
@@ -109,6 +123,7 @@ class PeerWatcher:
                 self._headers["if-none-match"] = response.getheader("etag", "")
             elif response.status != HTTPStatus.NOT_MODIFIED:
                 return response.getheader(ERROR_HEADER, f"status {response.status}")
+            self.loss = response.getheader(LOSS_HEADER, "")
             self.is_old = not response.getheader(DIRECT_HEADER)
         except (OSError, HTTPException, ValueError, TypeError) as error:
             self.close()

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypedDict, cast
 
-from meshkit.expose.pod.names import DEFAULT_LIMITS, DRAINED, NEW_PORT_NAME, NO_HOST, NO_KEYS, NO_PODS, PROXY, READY
+from meshkit.expose.pod.names import (
+    DEFAULT_LIMITS,
+    DRAINED,
+    MESH_PORT,
+    NEW_PORT_NAME,
+    NO_HOST,
+    NO_KEYS,
+    NO_PODS,
+    PROXY,
+    READY,
+)
 
 Json = dict[str, Any]
+Address = tuple[str, int]
 
 
 class Import(TypedDict):
@@ -52,6 +63,20 @@ class Peer(TypedDict):
     port: int
 
 
+@dataclass(frozen=True)
+class Detour:
+    """How new connections to a peer avoid a lost node. An inactive detour keeps its values for its open connections."""
+
+    is_active: bool = False
+    gateways: tuple[Address, ...] = ()
+    """The pods to use instead of the local gateways' Service."""
+    connect_timeout_s: float = 0.0
+    """A shorter time for each attempt to connect, if the loss is in the peer's cluster."""
+    renewals: int = 0
+    status_renewals: int = 0
+    """Each change moves new HTTP requests, or those of the agent, to new connections."""
+
+
 @dataclass
 class View:
     """The agent's knowledge. Each field has one writing thread, which replaces the whole value."""
@@ -68,6 +93,11 @@ class View:
     addresses: Mapping[str, str] = field(default_factory=dict)
     jwks: Mapping[str, str] = field(default_factory=dict)
     failed_hosts: frozenset[str] = frozenset()
+    gateway_pods: Sequence[Address] = ()
+    silent_pods: frozenset[Address] = frozenset()
+    ended_pods: frozenset[Address] = frozenset()
+    """The gateways and proxies whose nodes seem to be lost, and those that have ended normally."""
+    detours: Mapping[str, Detour] = field(default_factory=dict)
 
     @property
     def imports(self) -> Sequence[Import]:
@@ -135,6 +165,24 @@ class View:
                 if endpoint.get("conditions", {}).get(condition) is not False
             }
         )
+
+    def find_proxies(self) -> list[Address]:
+        """Return the addresses of the namespace's ready proxies."""
+        return sorted({(each["addresses"][0], MESH_PORT) for each in self._list_ready(PROXY)})
+
+    def has_several_nodes(self, export: Export) -> bool:
+        """Return whether the ready pods of a Service are on different nodes."""
+        return len({each.get("nodeName") for each in self._list_ready(export["service"])}) > 1
+
+    def get_detour(self, identity: str) -> Detour:
+        """Return the detour to a peer."""
+        return self.detours.get(identity, Detour())
+
+    def _list_ready(self, service: str) -> Iterator[Json]:
+        for each in self.slices or ():
+            if each["metadata"]["labels"]["kubernetes.io/service-name"] == service and each["addressType"] == "IPv4":
+                endpoints = each.get("endpoints") or ()
+                yield from (found for found in endpoints if found.get("conditions", {}).get("ready") is not False)
 
     def get_state(self, export: Export) -> str:
         """Return whether an export is ready for requests, or why not."""

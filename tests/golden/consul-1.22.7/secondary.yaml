@@ -142,6 +142,8 @@ metadata:
     heritage: Helm
 spec:
   maxUnavailable: 1
+  # Otherwise, two unready gateways would block the drains of their nodes.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:
       app: consul
@@ -206,6 +208,7 @@ data:
         "Port": 443,
         "Proxy": {
           "Config": {
+            "connect_timeout_ms": 1000,
             "envoy_gateway_bind_addresses": {
               "all-interfaces": {
                 "address": "0.0.0.0",
@@ -414,6 +417,30 @@ spec:
   ports:
     - {name: gateway, port: 443, targetPort: 8443}
 ---
+# Source: consul/templates/services.yaml
+# The proxies of exposed Services check each gateway pod, and bypass the other Services while a pod's node is lost.
+apiVersion: v1
+kind: Service
+metadata:
+  name: consul-mesh-gateway-pods
+  namespace: consul
+  labels:
+    app: consul
+    component: mesh-gateway
+    release: consul
+    chart: consul-0.2.0
+    heritage: Helm
+spec:
+  clusterIP: None
+  # AKS's Deployment Safeguards refuse a selector that another Service has.
+  selector:
+    app: consul
+    component: mesh-gateway
+    release: consul
+    heritage: Helm
+  ports:
+    - {name: gateway, port: 8443, targetPort: 8443}
+---
 # Source: consul/templates/mesh-gateway.yaml
 apiVersion: apps/v1
 kind: Deployment
@@ -578,6 +605,7 @@ spec:
                         '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
                         cluster: none
                         idle_timeout: 0s
+                        max_connect_attempts: 5
                         stat_prefix: mesh_gateway_local.all-interfaces
                   listener_filters:
                   - name: envoy.filters.listener.tls_inspector
