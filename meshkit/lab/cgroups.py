@@ -12,7 +12,7 @@ from meshkit.lab.waiting import wait_until
 ROOT = Path("/sys/fs/cgroup")
 REMOVE_TIMEOUT_S = 10
 SHARES = {"cpu.shares": 20 * 1024, "cpu.weight": 20 * 100}
-"""CPU weight of a node's pods, for cgroup v1 and v2. The weight is 20 times the default.
+"""CPU weight of a cluster's pods, for cgroup v1 and v2. The weight is 20 times the default.
 
 With the default weight, Envoy starts slowly on a busy machine.
 """
@@ -33,7 +33,7 @@ def create(node: Node) -> None:
                 (folder / file).write_text((root / file).read_text())
         for file, value in SHARES.items():
             if (folder / file).exists():
-                (folder / file).write_text(f"{value}\n")
+                (folder / file).write_text(f"{value // node.cluster.node_count}\n")
 
 
 def remove(node: Node) -> None:

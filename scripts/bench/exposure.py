@@ -82,7 +82,7 @@ class Bench:
 def install(bench: Bench) -> Iterator[None]:
     """Run the client and the servers until the context exits. Then remove them and their exposures."""
     with bench.connect() as (caller, context):
-        _delete_exposures(caller, context)  # of a killed run
+        delete_exposures(caller, context)  # of a killed run
         for dc in (bench.here, bench.there):
             sidecars.create_namespace(context, NAMESPACE, dc)
     try:
@@ -96,12 +96,12 @@ def install(bench: Bench) -> Iterator[None]:
         yield
     finally:
         with bench.connect() as (caller, context):
-            _delete_exposures(caller, context)
+            delete_exposures(caller, context)
             for dc in (bench.here, bench.there):
                 sidecars.delete_namespace(context, NAMESPACE, dc)
 
 
-def _delete_exposures(caller: Caller, context: Context) -> None:
+def delete_exposures(caller: Caller, context: Context) -> None:
     """Delete all exposures of the benchmark in one run."""
     if own := [each for each in context.federation.exposures if each.namespace == NAMESPACE]:
         kept = exposures.with_exposures(context, set(context.federation.exposures) - set(own[1:]))

@@ -19,10 +19,13 @@ LARGE_BYTES = 100_000
 TYPES = "type.googleapis.com/envoy.extensions.filters"
 
 
-def create_server(datacenter: str) -> Manifest:
-    """Return a container that answers with little CPU time, and names its datacenter in the header x-cluster."""
+def create_server(datacenter: str, max_connection_s: int = 0) -> Manifest:
+    """Return a container that answers with little CPU time, and names its datacenter in the header x-cluster.
+
+    With ``max_connection_s``, it asks clients to replace their connections after that time.
+    """
     routes = [_create_route(LARGE, LARGE_BYTES), _create_route("/", 100)]
-    http = {
+    http: Manifest = {
         "@type": f"{TYPES}.network.http_connection_manager.v3.HttpConnectionManager",
         "stat_prefix": SERVER,
         "http_filters": [{"name": "router", "typed_config": {"@type": f"{TYPES}.http.router.v3.Router"}}],
@@ -32,6 +35,9 @@ def create_server(datacenter: str) -> Manifest:
             "virtual_hosts": [{"name": SERVER, "domains": ["*"], "routes": routes}],
         },
     }
+    if max_connection_s:
+        http["common_http_protocol_options"] = {"max_connection_duration": f"{max_connection_s}s"}
+        http["http1_safe_max_connection_duration"] = True
     listener = {
         "address": {"socket_address": {"address": "0.0.0.0", "port_value": PORT}},  # noqa: S104 - in a pod
         "filter_chains": [{"filters": [{"name": "http", "typed_config": http}]}],

@@ -1,6 +1,7 @@
 """Send HTTP requests over connections that stay open, never retry one, and print the results as JSON.
 
 ``URL rate RATE DATACENTER`` prints an empty line when the datacenter answers, and sends requests until stdin ends.
+``URL connect RATE DATACENTER`` does the same with a new connection for each request.
 ``URL load CONNECTIONS DATACENTER SECONDS`` sends as many requests as possible. Only the datacenter's answers count.
 A response with the header x-sha256 fails if its body has another digest.
 """
@@ -27,8 +28,10 @@ SETTLED = 20
 class Client:
     """A pool of connections, which it uses in turn. Like HTTP libraries, it drops those that the server has closed."""
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, *, keeps_connections: bool) -> None:
         self._url = urlsplit(url)
+        self._keeps_connections = keeps_connections
+        self._address = ""
         self._request = f"GET {self._url.path} HTTP/1.1\r\nHost: {self._url.netloc}\r\n\r\n".encode()
         self._idle: deque[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = deque()
         self.bytes = 0
@@ -40,7 +43,7 @@ class Client:
         pair = self._idle.popleft() if self._idle else None
         try:
             async with asyncio.timeout(timeout_s):
-                reader, writer = pair = pair or await asyncio.open_connection(self._url.hostname, self._url.port)
+                reader, writer = pair = pair or await self._connect()
                 writer.write(self._request)
                 head = await reader.readuntil(b"\r\n\r\n")
                 status, *lines = head.decode().lower().split("\r\n")
@@ -51,7 +54,7 @@ class Client:
                 pair[1].close()
             return "", type(error).__name__
         self.bytes += len(self._request) + len(head) + len(body)
-        if headers.get("connection") == "close":
+        if headers.get("connection") == "close" or not self._keeps_connections:
             writer.close()
         else:
             self._idle.append(pair)
@@ -59,6 +62,12 @@ class Client:
             return "", WRONG_DIGEST
         code = status.split()[1]
         return (headers["x-cluster"], "") if code == "200" else ("", f"{code} {headers.get('x-meshkit-error', '')}")
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Open a connection. Resolve the name only once, so that the loss of a DNS server's node fails no request."""
+        reader, writer = await asyncio.open_connection(self._address or self._url.hostname, self._url.port)
+        self._address = writer.get_extra_info("peername")[0]
+        return reader, writer
 
 
 async def keep_rate(client: Client, rate: int, datacenter: str) -> Any:
@@ -110,9 +119,9 @@ async def saturate(client: Client, connections: int, datacenter: str, seconds: f
 
 
 async def main(url: str, mode: str, number: str, datacenter: str, seconds: str = "0") -> None:
-    """Run one of the two modes."""
-    shared = (Client(url), int(number), datacenter)
-    work = keep_rate(*shared) if mode == "rate" else saturate(*shared, float(seconds))
+    """Run one of the modes."""
+    shared = (Client(url, keeps_connections=mode != "connect"), int(number), datacenter)
+    work = saturate(*shared, float(seconds)) if mode == "load" else keep_rate(*shared)
     print(json.dumps(await work))
 
 

@@ -36,6 +36,7 @@ class Route:
 
     pod: Pod
     address: str
+    keeps_connections: bool = True
 
     @contextmanager
     def send(self, rate: int, datacenter: str = "") -> Iterator[list[Request]]:
@@ -43,7 +44,8 @@ class Route:
 
         With a ``datacenter``, wait for its answers, and leave out the requests until then.
         """
-        argv = self.pod.create_command(CLIENT, f"http://{self.address}/", "rate", rate, datacenter or "*", stdin=True)
+        mode = "rate" if self.keeps_connections else "connect"
+        argv = self.pod.create_command(CLIENT, f"http://{self.address}/", mode, rate, datacenter or "*", stdin=True)
         results: list[Request] = []
         with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
             if (line := next(process.stdout or iter(()), "")) != "\n":

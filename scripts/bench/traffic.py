@@ -63,7 +63,9 @@ def send(pod: Pod, rate: int, ports: Sequence[int], results: list[Request]) -> I
 
 
 @contextmanager
-def clusters(given: Sequence[str] | None, names: Sequence[str], delay: str) -> Iterator[Sequence[str]]:
+def clusters(
+    given: Sequence[str] | None, names: Sequence[str], delay: str, node_count: int = 1
+) -> Iterator[Sequence[str]]:
     """Yield the given clusters, or start lab clusters and remove them when the context exits.
 
     The new clusters have their own kubeconfig and state directory.
@@ -74,7 +76,7 @@ def clusters(given: Sequence[str] | None, names: Sequence[str], delay: str) -> I
     with tempfile.TemporaryDirectory(prefix="meshkit-bench-") as folder:
         os.environ |= {"MESHKIT_STATE_DIR": f"{folder}/state", "KUBECONFIG": f"{folder}/kubeconfig"}
         try:
-            meshkit("lab", "up", *names, "--delay", delay)
+            meshkit("lab", "up", *names, "--delay", delay, "--nodes", str(node_count))
             yield names
         finally:
             for cluster in lab.status():
@@ -83,12 +85,14 @@ def clusters(given: Sequence[str] | None, names: Sequence[str], delay: str) -> I
 
 
 @contextmanager
-def open_federation(name: str, given: Sequence[str] | None, names: Sequence[str], delay: str) -> Iterator[Federation]:
+def open_federation(
+    name: str, given: Sequence[str] | None, names: Sequence[str], delay: str, node_count: int = 1
+) -> Iterator[Federation]:
     """Yield the federation with a name, or else federate the result of ``clusters``."""
     if name:
         yield ExistingFederation(name).find()[0]
         return
-    with clusters(given, names, delay) as contexts:
+    with clusters(given, names, delay, node_count) as contexts:
         meshkit("federate", *contexts)
         yield ExistingFederation().find()[0]
 
