@@ -40,7 +40,8 @@ class LocalExecution:
 class LocalPods:
     """A client with only ``exec``. The container ``distroless`` has no programs. ``processes`` has all that started."""
 
-    def __init__(self) -> None:
+    def __init__(self, prefix: Sequence[str] = ()) -> None:
+        self._prefix = prefix
         self.processes: list[subprocess.Popen[bytes]] = []
 
     @contextmanager
@@ -48,7 +49,7 @@ class LocalPods:
         """Start a process. Afterwards, close its stdin as the API server does, and wait until it ends by itself."""
         if container == "distroless":
             raise MeshkitError("executable file not found")
-        words = [sys.executable if word == "python3" else word for word in command]
+        words = [sys.executable if word == "python3" else word for word in (*self._prefix, *command)]
         with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             self.processes.append(process)
             yield LocalExecution(process)

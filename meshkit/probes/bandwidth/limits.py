@@ -15,20 +15,30 @@ from meshkit.probes.bandwidth.results import Limit, LimitKind, Measurement
 
 MIN_MEASURED_S = 0.5
 BUSY_SHARE = 0.85
+WAITED_SHARE = 0.05
 WINDOW_SHARE = 0.25
 """With pacing, a sender waits for a window that limits it only part of the time."""
 
 GAIN = 1.25
 """Several connections must reach this multiple of one connection's rate to count as faster."""
 
+CLEAR_GAIN = 2.0
+"""A smaller gain also occurs on a full link, because one connection recovers slowly after overflowing the queue."""
+
 LINEAR_SHARE = 0.6
 """Connections with this share of a single connection's rate don't compete for a link."""
 
 MIN_QUEUE_S = 0.005
 QUEUE_SHARE = 0.25
+QUEUE_QUANTILE = 0.25
+"""A queue delays nearly all pings. Lost pings can raise the median, because later ones wait for the retransmission."""
+
 SEGMENT_BITS = 1448 * 8
 MATHIS_SHARE = 0.3
 """Loss can explain a rate above this share of MSS / RTT * sqrt(1.5 / p) (Mathis et al., 1997)."""
+
+MIN_LOSSES = 3
+"""Fewer retransmissions can be chance, or belong to other traffic of a gateway."""
 
 HEAVY_LOSS = 0.05
 """From this share, timeouts keep the rate far below that formula."""
@@ -65,12 +75,16 @@ class _Case:
     @property
     def is_per_connection(self) -> bool:
         """Return whether the comparison shows that each connection of this test has its own limit."""
-        return self.gain is not None and self.gain >= max(GAIN, LINEAR_SHARE * self.test.connections)
+        if self.gain is None or not self.several:
+            return False
+        clear_gain = min(CLEAR_GAIN, (1 + self.several.connections) / 2)
+        return self.gain >= max(clear_gain, LINEAR_SHARE * self.test.connections)
 
     @property
     def queue_s(self) -> float:
         """Return how much the load delays other packets, or 0 if that could be noise."""
-        added_s = (self.test.loaded.median_s or 0.0) - self.rtt_s
+        idle_s = self.test.idle.get_quantile(QUEUE_QUANTILE) or 0.0
+        added_s = (self.test.loaded.get_quantile(QUEUE_QUANTILE) or 0.0) - idle_s
         return added_s if added_s > max(MIN_QUEUE_S, QUEUE_SHARE * self.rtt_s) else 0.0
 
     @property
@@ -92,7 +106,7 @@ def add_limits(tests: Sequence[Measurement], *, is_mesh: bool) -> tuple[Measurem
 def _find_limit(case: _Case) -> Limit:
     if limit := _find_cap(case) or _find_cpu(case.test):
         return limit
-    # A single connection that fills a queue of its own link leaves nothing for further ones.
+    # One connection hasn't filled the link if several reach much more.
     has_full_queue = case.queue_s > 0 and not (case.test.connections == 1 and case.is_per_connection)
     if has_full_queue:
         return _describe_shared(case)
@@ -117,16 +131,23 @@ def _find_cap(case: _Case) -> Limit | None:
 
 
 def _find_cpu(test: Measurement) -> Limit | None:
+    """Return the busiest program. Buffers can bridge its waits, so TCP must have waited for it, if that is known."""
     evidence = test.evidence
-    programs: list[tuple[float, LimitKind, str]] = [
-        (evidence.sender_busy, "sender_cpu", f"the sender in {test.source}"),
-        (evidence.receiver_busy, "receiver_cpu", f"the receiver in {test.destination}"),
+    programs: list[tuple[float, LimitKind, str, float | None]] = [
+        (evidence.sender_busy, "sender_cpu", f"the sender in {test.source}", evidence.starved),
+        (
+            evidence.receiver_busy,
+            "receiver_cpu",
+            f"the receiver in {test.destination}",
+            evidence.receive_window_limited,
+        ),
     ]
-    programs += [(share, "proxy_cpu", name) for name, share in evidence.proxies_busy.items()]
-    share, kind, name = max(programs)
-    if share < BUSY_SHARE:
-        return None
-    return Limit(kind, f"{name} ran or waited for a CPU {min(share, 1):.0%} of the time")
+    programs += [(share, "proxy_cpu", name, None) for name, share in evidence.proxies_busy.items()]
+    for share, kind, name, waited in sorted(programs, key=lambda each: -each[0]):
+        if share >= BUSY_SHARE and (waited is None or waited >= WAITED_SHARE):
+            reason = f"{name} ran or waited for a CPU {min(share, 1):.0%} of the time"
+            return Limit(kind, reason, is_inferred=waited is None)
+    return None
 
 
 def _find_window(case: _Case) -> Limit | None:
@@ -148,12 +169,15 @@ def _find_loss(case: _Case) -> Limit | None:
     if share < HEAVY_LOSS and case.rate / case.test.connections < MATHIS_SHARE * possible:
         return None
     reason = _join(_describe_loss(case), case.comparison)
+    is_rare = share < HEAVY_LOSS and share * case.rate * case.test.measured_s / SEGMENT_BITS < MIN_LOSSES
+    if is_rare and case.test.evidence.receive_window_limited is None:
+        return Limit("unknown", f"a window or loss: {reason}; raise --for to see more losses")
     # A link that drops instead of queuing looks the same, unless further connections reach more.
-    return Limit("loss", reason, is_inferred=not case.is_per_connection)
+    return Limit("loss", reason, is_inferred=is_rare or not case.is_per_connection)
 
 
 def _describe_shared(case: _Case) -> Limit:
-    queue = f"the load adds {case.queue_s * 1e3:.0f} ms of latency" if case.queue_s else ""
+    queue = f"the load delays most pings by {case.queue_s * 1e3:.0f} ms or more" if case.queue_s else ""
     reason = _join(case.comparison, queue)
     if case.test.evidence.has_unread_proxies:
         return Limit("unknown", f"the link or a proxy's CPU: {reason}")

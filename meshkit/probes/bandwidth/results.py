@@ -46,6 +46,8 @@ class Evidence:
     retransmitted: float | None = None
     receive_window_limited: float | None = None
     send_buffer_limited: float | None = None
+    starved: float | None = None
+    """How often TCP had nothing left to send."""
     congestion_control: str = ""
     proxies_busy: Mapping[str, float] = field(default_factory=dict)
     has_unread_proxies: bool = False

@@ -130,7 +130,8 @@ def _read_tests(
     observe(Started("idle latency", scope))
     began = time.monotonic()
     idle = Latency(tuple(next(events)["rtts"]))
-    observe(Finished("idle latency", time.monotonic() - began, scope))
+    text = f"round trip of {idle.median_s * 1e3:.1f} ms" if idle.median_s else ""
+    observe(Finished("idle latency", time.monotonic() - began, scope, text=text))
     for count in settings.connections:
         task = f"{count} connection{'s' if count > 1 else ''}"
         observe(Started(task, scope, expected_s=settings.test_s))
@@ -177,6 +178,7 @@ def _create_evidence(path: Path, idle: Latency, result: Event) -> Evidence:
         retransmitted=tcp["retransmitted"] / tcp["segments"],
         receive_window_limited=tcp["receive_window_us"] / tcp["busy_us"],
         send_buffer_limited=tcp["send_buffer_us"] / tcp["busy_us"],
+        starved=result["starved"],
         congestion_control=result["path"]["congestion_control"],
     )
 

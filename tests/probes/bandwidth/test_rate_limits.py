@@ -24,6 +24,7 @@ def measure_both(one_mbit, eight_mbit, **others):
 
 CASES = {
     "a full link drops packets too": (measure_both(38, 39, loaded_ms=90, retransmitted=0.02), "link link"),
+    "one connection overflows the queue": (measure_both(22, 30, retransmitted=0.07), "link? link?"),
     "a policer has no queue": (measure_both(35, 39, retransmitted=0.03), "link link"),
     "a full link also fills the window": (measure_both(38, 39, loaded_ms=90, send_buffer_limited=0.6), "link link"),
     "window": (measure_both(12, 96, receive_window_limited=0.9, retransmitted=0), "window window"),
@@ -34,15 +35,24 @@ CASES = {
     "loss": (measure_both(3.5, 27, retransmitted=0.01), "loss loss"),
     "loss, then a shared limit without a queue": (measure_both(3.5, 9, retransmitted=0.01), "loss link?"),
     "rare loss doesn't explain a low rate": (measure_both(5, 40, retransmitted=0.0001), "window? window?"),
+    "one lost packet behind a proxy": ([measure(1, 12, retransmitted=0.00025)], "unknown"),
+    "one lost packet with an open window": (
+        [measure(1, 12, retransmitted=0.00025, receive_window_limited=0)],
+        "loss?",
+    ),
     "a proxy hides loss": (measure_both(5, 40, has_unread_proxies=True), "unknown unknown"),
     "a proxy hides its CPU": (measure_both(300, 310, loaded_ms=90, has_unread_proxies=True), "unknown unknown"),
-    "sender": (measure_both(900, 900, loaded_ms=90, sender_busy=0.97, receiver_busy=0.9), "sender_cpu sender_cpu"),
+    "sender": (measure_both(900, 900, loaded_ms=90, sender_busy=0.97, starved=0.8), "sender_cpu sender_cpu"),
+    "buffers bridge the waits for a CPU": (
+        measure_both(94, 95, sender_busy=0.9, starved=0, receiver_busy=0.92, receive_window_limited=0),
+        "link link",
+    ),
     "a slow receiver closes its window": (
         measure_both(900, 900, receiver_busy=0.95, receive_window_limited=0.9),
         "receiver_cpu receiver_cpu",
     ),
-    "proxy": (measure_both(900, 900, proxies_busy={SIDECAR: 0.99}), "proxy_cpu proxy_cpu"),
-    "a busy CPU spoils the comparison": ([measure(1, 900), measure(8, 950, sender_busy=1)], "unknown sender_cpu"),
+    "proxy": (measure_both(900, 900, proxies_busy={SIDECAR: 0.99}), "proxy_cpu? proxy_cpu?"),
+    "a busy CPU spoils the comparison": ([measure(1, 900), measure(8, 950, sender_busy=1)], "unknown sender_cpu?"),
     "loss without a comparison": ([measure(1, 3.5, retransmitted=0.01)], "loss?"),
     "no sign and no comparison": ([measure(1, 50, retransmitted=0)], "unknown"),
     "too few bytes": ([replace(measure(1, 900, sender_busy=1), is_capped=True, measured_s=0.1)], "cap"),

@@ -18,6 +18,7 @@ _COUNTERS = {
 }
 """The formats and offsets of fields of tcp_info in include/uapi/linux/tcp.h. Linux has them since 4.10."""
 
+_UNSENT_OFFSET = 144
 _MIN_RTT_OFFSET = 148
 
 
@@ -36,6 +37,11 @@ def read_counters(connections: Sequence[socket.socket]) -> dict[str, int]:
     return {
         name: sum(struct.unpack_from(form, info, at)[0] for info in infos) for name, (form, at) in _COUNTERS.items()
     }
+
+
+def has_unsent_data(connection: socket.socket) -> bool:
+    """Return whether data waits in a connection's buffer for its first transmission."""
+    return bool(struct.unpack_from("I", _read_info(connection), _UNSENT_OFFSET)[0])
 
 
 def describe_path(connection: socket.socket) -> dict[str, float | str]:

@@ -69,6 +69,7 @@ class Sender:
         self._unread = dict.fromkeys((ping, *data), b"")
         self._left = test.max_bytes
         self._ping_at = 0.0
+        self._has_data: list[bool] = []
         self._rtts: dict[float, float | None] = {}
         self._reports: dict[float, tuple[int, float]] = {}
 
@@ -86,6 +87,7 @@ class Sender:
         start = self._take_snapshot()
         self._load(start.at + WARM_UP_SHARE * self._test.seconds)
         warm = self._take_snapshot()
+        self._has_data.clear()
         self._announce("warm")
         self._load(start.at + self._test.seconds)
         end = self._take_snapshot()
@@ -105,6 +107,7 @@ class Sender:
             "sent_bytes": self._test.max_bytes - self._left,
             "is_capped": not self._left,
             "sender_busy": (end.busy_s - warm.busy_s) / (end.at - warm.at),
+            "starved": self._has_data.count(False) / len(self._has_data) if self._has_data else None,
             "tcp": {name: value - warm.counters[name] for name, value in end.counters.items()},
             "path": kernel.describe_path(next(iter(self._streams))),
             **summarize_reports(self._reports, self._test.seconds, is_capped=not self._left),
@@ -119,6 +122,7 @@ class Sender:
                 self._rtts[now] = None
                 self._ping.sendall(wire.PING_FORMAT.pack(now))
                 self._ping_at = now + wire.TICK_S
+                self._has_data += map(kernel.has_unsent_data, self._streams)
             self._poll(min(until, self._ping_at) - now, is_sending=True)
 
     def _drain(self, until: float) -> None:
