@@ -126,6 +126,13 @@ def test_bench_retention_keeps_longer_windows_for_longer(tmp_path: Path) -> None
 
 
 @pytest.mark.breakages
+def test_bench_culprit_finds_the_node_in_little_memory(tmp_path: Path) -> None:
+    figures = _run("bench-culprit", tmp_path)["60 s"]
+    assert (figures["found"], figures["accused"]) == (1, 0)
+    assert 0 < figures["memory_mb"] < 300
+
+
+@pytest.mark.breakages
 def test_training_writes_weights(tmp_path: Path) -> None:
     file = tmp_path / "network.json"
     subprocess.run([SCRIPTS / "train-digits", "--quick", "--output", file], check=True)

@@ -22,6 +22,7 @@ __all__ = [
     "Mesh",
     "MeshkitError",
     "NamespaceProxies",
+    "NodeReport",
     "ProbeReport",
     "ProvisionResult",
     "ReleaseStatus",
@@ -44,6 +45,7 @@ _MODULES = {
     "expose.flows": "TrafficReport",
     "model.federation": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
+    "probes.nodes.node_report": "NodeReport",
     "probes.probe_report": "ProbeReport",
     "trace.result": "Diagnosis",
 }
@@ -60,6 +62,7 @@ if TYPE_CHECKING:
     from meshkit.expose.flows import TrafficReport
     from meshkit.model.federation import Candidate, FederationState
     from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.result import Diagnosis
 else:

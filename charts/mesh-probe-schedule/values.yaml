@@ -24,6 +24,17 @@ probes: []
 # CronJobs for intervals from 5 minutes:
 #   - {name: nightly, schedule: "0 3 * * *", count: 20, probes: [...]}
 jobs: []
+# An agent on every node, and a collector for their results. Without probes, there is neither.
+nodes:
+  probes: []
+  # Unit of the metrics: node or zone.
+  by: node
+  networkPolicies: true
+  # As in the mesh-probe chart.
+  monitoring:
+    enabled: true
+    namespaces: [monitoring]
+    serviceMonitor: {enabled: false, intervalSeconds: 30, labels: {}}
 # The user's probes.yaml as JSON, for "meshkit probe schedule list".
 wanted: "[]"
 # Run jobs as root with NET_RAW, which path probes need.

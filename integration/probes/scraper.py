@@ -38,6 +38,11 @@ class Prometheus:
             if entry["state"] == "firing" and (labels := entry["labels"])["alertname"] == alert
         }
 
+    def read_summaries(self, alert: str) -> list[str]:
+        """Return the summary of each firing instance of an alert."""
+        firing = (entry for entry in self._get("/api/v1/alerts")["alerts"] if entry["state"] == "firing")
+        return [entry["annotations"]["summary"] for entry in firing if entry["labels"]["alertname"] == alert]
+
     def values(self, query: str) -> dict[str, float]:
         """Return the values of an instant query by source cluster."""
         found = self._get(f"/api/v1/query?query={quote(query)}")["result"]
@@ -60,11 +65,12 @@ def prometheus(mesh: Mesh, rules: dict[str, Any], folder: Path) -> Iterator[Prom
     """
     with ExitStack() as stack:
         targets = [stack.enter_context(_scrape(mesh, name)) for name in mesh.names]
-        yield stack.enter_context(_run(targets, rules, folder))
+        yield stack.enter_context(start_prometheus(targets, rules, folder))
 
 
 @contextmanager
-def _run(targets: list[dict[str, Any]], rules: dict[str, Any], folder: Path) -> Iterator[Prometheus]:
+def start_prometheus(targets: list[dict[str, Any]], rules: dict[str, Any], folder: Path) -> Iterator[Prometheus]:
+    """Start Prometheus with these scrape configurations."""
     config = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["rules.yaml"],

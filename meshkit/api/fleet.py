@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.federation.caller import Caller
     from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.plain.arguments import Via
     from meshkit.trace.result import Diagnosis
@@ -258,6 +259,38 @@ class Fleet:
             pace = parse_pace(mechanism, **timing)
             agents = AgentSettings(via, image, as_texts(source_ranges))
             return plain_probes.probe(caller, plain_probes.PlainRun(choice, wanted, pace, agents, as_texts(expect)))
+
+    def probe_nodes(
+        self,
+        source: str | Sequence[str] = (),
+        destination: str | Sequence[str] = (),
+        *,
+        by: Literal["node", "zone"] = "node",
+        contexts: Sequence[str] = (),
+        tags: Mapping[str, str] | Sequence[str] = (),
+        namespace: str = "",
+        mechanism: str = "",
+        target: Mapping[str, object] | Sequence[str] = (),
+        expect: str | Sequence[str] = (),
+        via: str = "pods",
+        image: str = "",
+        source_ranges: Sequence[str] = (),
+        **timing: Unpack[Timing],
+    ) -> NodeReport:
+        """Probe from every node of any clusters, and name the culprits, like ``meshkit probe run --by node --no-mesh``.
+
+        Load balancers need ``via``, because programs confirm everything by default.
+        """
+        from meshkit.api import node_probes
+        from meshkit.api.plain_clusters import ClusterChoice
+        from meshkit.probes.plain.settings import AgentSettings
+        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+
+        wanted = ProbeRequest(as_texts(source), as_texts(destination), mechanism, as_pairs(target))
+        run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
+        with self._attend() as caller:
+            choice = ClusterChoice(as_texts(contexts) or (() if tags else run.clusters), as_pairs(tags), namespace)
+            return node_probes.probe_plain(caller, choice, run, AgentSettings(via, image, as_texts(source_ranges)))
 
     def probe_bandwidth(
         self,

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, TypedDict, Unpack
+from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.config.duration import parse_option
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from meshkit.federation.desired.lookup import FederationChoice
     from meshkit.fleet.steps import Step
     from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.result import Diagnosis
 
@@ -261,12 +262,39 @@ class Mesh:
         with self._attend() as caller:
             return bandwidth.measure_mesh(caller, self._choice, run)
 
-    def schedule_probes(self, file: File = "") -> Result:
-        """Replace the schedule with a probes.yaml (default: all layers every 10 s)."""
+    def probe_nodes(
+        self,
+        source: str | Sequence[str] = (),
+        destination: str | Sequence[str] = (),
+        *,
+        by: Literal["node", "zone"] = "node",
+        mechanism: str = "",
+        target: Mapping[str, object] | Sequence[str] = (),
+        expect: str | Sequence[str] = (),
+        **timing: Unpack[Timing],
+    ) -> NodeReport:
+        """Probe from every node, and name the culprits, like ``meshkit probe run --by node``."""
+        from meshkit.api import node_probes
+        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+
+        wanted = ProbeRequest(as_texts(source), as_texts(destination), mechanism, as_pairs(target))
+        run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
+        with self._attend() as caller:
+            return node_probes.probe_mesh(caller, self._choice, run)
+
+    def node_results(self, *, by: Literal["node", "zone"] = "node", expect: str | Sequence[str] = ()) -> NodeReport:
+        """Return the latest results of scheduled probes from every node."""
+        from meshkit.api import node_probes
+
+        with self._attend() as caller:
+            return node_probes.read_latest(caller, self._choice, by, as_texts(expect))
+
+    def schedule_probes(self, file: File = "", *, by: Literal["", "node", "zone"] = "") -> Result:
+        """Replace the schedule with a probes.yaml (default: all layers every 10 s). ``by`` adds every node."""
         from meshkit.api import probe_runs
 
         with self._attend() as caller:
-            return probe_runs.schedule(caller, self._choice, os.fspath(file))
+            return probe_runs.schedule(caller, self._choice, os.fspath(file), by=by)
 
     def delete_probe_schedule(self) -> bool:
         """Delete the schedule, but keep its results. Return whether it existed."""

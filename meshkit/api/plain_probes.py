@@ -98,15 +98,17 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
         yield PreparedRun(session, plan, {name: error.text for name, error in errors.items()})
 
 
-def choose_routes(
+def choose_routes(  # noqa: PLR0913 - only probes from nodes have spares
     caller: Caller,
     session: AnySession,
     started: Mapping[str, agents.Agent],
     pairs: Sequence[routes.Pair],
     given: AgentSettings,
+    *,
+    spares: routes.Spares = (),
 ) -> routes.Routes:
     """Return routes to pods where they work or the user wants them, and to new load balancers otherwise."""
-    direct = routes.check_pods(session, started, pairs) if given.via in (AUTO, PODS) else {}
+    direct = routes.check_pods(session, started, pairs, spares) if given.via in (AUTO, PODS) else {}
     others = [pair for pair in pairs if pair not in direct or not direct[pair].works]
     if given.via == PODS or not others:
         return direct
@@ -124,7 +126,7 @@ def choose_routes(
     caller.confirm(f"create temporary {kind} load balancers in {', '.join(via)}?")
     began = time.monotonic()
     caller.observe(Started(load_balancers.TASK))
-    opened = routes.open_load_balancers(balancers, started, others, via)
+    opened = routes.open_load_balancers(balancers, started, others, via, spares)
     caller.observe(Finished(load_balancers.TASK, time.monotonic() - began, text=count(len(via), "load balancer")))
     return direct | opened
 

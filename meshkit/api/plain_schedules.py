@@ -26,13 +26,14 @@ from meshkit.model.deletions import Deletion
 from meshkit.probes.agent import responder
 from meshkit.probes.control import probe_agent, results, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
+from meshkit.probes.node_control import node_schedules
 from meshkit.probes.plain import installed_agents, routes, settings, stale_addresses
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import LoadBalancers
 from meshkit.probes.plain.settings import AUTO, INTERNAL, PODS, PUBLIC, AgentSettings
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import node_entries, probes
 
 _COST = f"It opens port {responder.PORT}, and clouds charge for it. For other routes, use --via"
 ROUTE_TEXTS = {
@@ -54,13 +55,16 @@ class SchedulePlan:
     deletions: Sequence[Deletion] = ()
 
 
-def plan_schedule(caller: Caller, choice: ClusterChoice, file: str, values: str, given: AgentSettings) -> SchedulePlan:
+def plan_schedule(  # noqa: PLR0913 - the options of the command
+    caller: Caller, choice: ClusterChoice, file: str, values: str, given: AgentSettings, *, by: str = ""
+) -> SchedulePlan:
     """Check and show the schedule in a probes.yaml (default: all paths). ``values`` is a file for the agents' chart."""
     own = installed_agents.load_values(values) if values else None
     session = choice.connect_to_agents(caller).require_all()
     names = [each.name for each in session.clusters]
     loaded = probes.load(file, names, create_notifier(caller.say)) if file else (probes.DEFAULT,)
-    wanted = [settings.adapt_spec(spec, names) for spec in loaded]
+    wanted = [settings.adapt_spec(spec, names) for spec in node_entries.apply_by(loaded, by)]
+    node_schedules.require_permissions(session, wanted)
     releases = session.each(lambda cluster: installed_agents.create_release(session, cluster, wanted, own, given.image))
     if own:
         session.each(lambda cluster: installed_agents.check_values(session, cluster, releases[cluster.name]))
@@ -100,8 +104,12 @@ def install_schedule(caller: Caller, plan: SchedulePlan) -> None:
 
         def install(cluster: Cluster) -> None:
             values = installed_agents.create_schedule_values(cluster, plan.releases[cluster.name])
-            release = schedules.create_release(cluster, plan.wanted, resolved, values)
+            hosts = {to: [(r.host, responder.PORT)] for (here, to), r in chosen.items() if here == cluster.name}
+            nodes = node_schedules.create_values(plan.wanted, cluster.name, hosts, plan.releases[cluster.name].values)
+            release = schedules.create_release(cluster, plan.wanted, resolved, {**values, **nodes})
             schedules.install_release(session, cluster, release)
+            if nodes:
+                node_schedules.wait_for_collector(session, schedules.TASK, cluster)
             probe_agent.delete_old_archives(session, cluster)
 
         session.each(install)

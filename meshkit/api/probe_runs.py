@@ -28,11 +28,12 @@ from meshkit.probes import slo
 from meshkit.probes.control import runs, schedules
 from meshkit.probes.expect import REFUSED, Condition, Verdict
 from meshkit.probes.layers import order
+from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.reasons import OK, REFUSALS
-from meshkit.probes.specs import probes
+from meshkit.probes.specs import node_entries, probes
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
 from meshkit.probes.summary import Summary
 from meshkit.report import formatting
@@ -104,11 +105,12 @@ def watch(context: Context, spec: ProbeSpec, show: runs.OnWindows) -> None:
     mesh_runs.run_probes(quiet, targets.resolve_probes(quiet, (spec,)), runs.RunLength(), on_windows=show)
 
 
-def schedule(caller: Caller, choice: FederationChoice, file: str, *, dry_run: bool = False) -> Result:
+def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "", dry_run: bool = False) -> Result:
     """Show the schedule in a probes.yaml or the default one, ask for confirmation and install it."""
     found, state = choice.find(caller)
     names = tuple(dc.name for dc in found.datacenters)
-    wanted = probes.load(file, names, create_notifier(caller.say)) if file else (probes.DEFAULT,)
+    loaded = probes.load(file, names, create_notifier(caller.say)) if file else (probes.DEFAULT,)
+    wanted = node_entries.apply_by(loaded, by)
 
     def ask() -> None:
         show_schedule(caller, wanted, names)
@@ -129,6 +131,8 @@ def show_schedule(caller: Caller, wanted: Sequence[ProbeSpec], names: Sequence[s
     """Show the entries of a schedule, and the load of each cluster's agent."""
     caller.say(formatting.table(report.COLUMNS, report.get_rows(wanted)))
     caller.say(report.describe_load(wanted, names))
+    if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:
+        caller.say(f"{', '.join(with_nodes)}: each node gets an agent, and a collector may list the cluster's nodes")
 
 
 def delete_schedule(caller: Caller, context: Context) -> bool:

@@ -49,6 +49,8 @@ class ProbeSpec:
     timeout_s: float = DEFAULT_TIMEOUT_S
     expect: tuple[str, ...] = ()
     """Expectations in the syntax of ``expect``."""
+    by: str = ""
+    """``node`` or ``zone`` if the entry runs from every node, with results for each node or zone."""
 
     def get_series(self, source: str) -> Series:
         """Return the series of an entry whose kind is a mechanism."""

@@ -18,7 +18,7 @@ from meshkit.probes.reasons import REASONS
 from meshkit.report import status
 from meshkit.report.formatting import format_duration, format_share, format_time
 from meshkit.report.traffic import flow_as_json
-from meshkit.ui import links, releases, traffic_problems
+from meshkit.ui import links, nodes, releases, traffic_problems
 from meshkit.ui.paths import Path, State
 from meshkit.ui.problem import SEVERITIES, Problem
 from meshkit.ui.releases import Release
@@ -108,6 +108,7 @@ def create_overview(world: World, previous: Overview | None = None) -> Overview:
         problems += _find_failed_checks(state, IMPLIED if paths else {"api_server_unreachable"})
     flows = links.find_flows(clusters, now)
     problems += traffic_problems.find_problems(clusters, flows)
+    problems += nodes.find_problems(clusters)
     problems += _find_degraded_paths(paths)
     deployed = releases.find_releases(clusters, now)
     problems += releases.find_problems(deployed)

@@ -34,6 +34,7 @@ from meshkit.probes.summary import Summary
 from meshkit.trace.mesh import catalog
 from meshkit.trace.mesh.evidence import Instance
 from meshkit.ui.events import Event, parse_revision, parse_warning
+from meshkit.ui.nodes import NodeReader
 from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
 from meshkit.ui.paths import DAY_S, AgentResults, History, evaluate_paths
 from meshkit.ui.traffic import TrafficReader
@@ -99,7 +100,8 @@ class ClusterWatcher:
             latest = [results, ("releases", every.results_s, partial(self._read_releases, dc))]
             # The history of groups depends on the clusters' state. Reading the state can take 10 s, which must not
             # delay the results.
-            threads = (latest, [state, history]) if self._is_grouped else ([*latest, history], [state])
+            nodes = "nodes", 2 * every.results_s, NodeReader(self._context, dc, self._world.now, every.state_s).read
+            threads = (latest, [state, history, nodes]) if self._is_grouped else ([*latest, history], [state, nodes])
             for parts in (*threads, *self._list_more_threads(dc)):
                 thread = threading.Thread(target=self._repeat, args=(dc.name, parts), name=f"watch {dc.name}")
                 thread.daemon = True

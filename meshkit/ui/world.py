@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeVar
 from meshkit.deploy.release_status import Sighting
 from meshkit.errors import MeshkitError
 from meshkit.model.federation import Datacenter, DatacenterState, Federation
+from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.ui.paths import AgentResults, History
 from meshkit.ui.traffic import ClusterTraffic
 
@@ -51,6 +52,8 @@ class Cluster:
     drift: Part[tuple[str, ...]] = Part()
     traffic: Part[ClusterTraffic] = Part()
     releases: Part[Sequence[Sighting]] = Part()
+    nodes: Part[NodeReport] = Part()
+    """The zones and nodes, with the results of their agents if the schedule has any."""
 
     @property
     def name(self) -> str:

@@ -223,3 +223,29 @@ tests:
     alert_rule_test:
       - {eval_time: 5m, alertname: MeshProbeBudgetFastBurn}
       - {eval_time: 5m, alertname: MeshProbeBudgetSlowBurn}
+  - name: alerts name a node that loses probes, and one that is lost, but not one that can't run an agent
+    interval: 30s
+    input_series:
+      - series: meshkit_node_fault_loss_ratio{src_cluster="aks", scope="node", culprit="aks-2", target="eks", pod="collector"}
+        values: "0.05x10 stale"
+      - series: meshkit_node_untested{src_cluster="aks", src_zone="c", src_node="aks-3", reason="not_ready"}
+        values: "1x20"
+      - series: meshkit_node_untested{src_cluster="aks", src_zone="c", src_node="aks-4", reason="not_linux"}
+        values: "1x20"
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeshProbeNodeFault}
+      - eval_time: 3m
+        alertname: MeshProbeNodeFault
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, scope: node, culprit: aks-2, target: eks}
+            exp_annotations:
+              summary: "node aks-2 of aks loses 5% of the probes to eks"
+              description: "To see the nodes and other possible explanations, run: meshkit probe results --by node"
+      - {eval_time: 6m, alertname: MeshProbeNodeFault}
+      - eval_time: 3m
+        alertname: MeshProbeNodeLost
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, src_zone: c, src_node: aks-3}
+            exp_annotations:
+              summary: "node aks-3 of aks has no probe results"
+              description: "The node is not ready, or its agent doesn't start or can't report. The label reason of meshkit_node_untested shows why."

@@ -18,6 +18,7 @@ from linux_only import require_linux
 from meshkit.pods.inside import prometheus
 from meshkit.probes.agent import peer_results
 from meshkit.probes.agent.metrics import Metrics
+from meshkit.probes.nodes.inventory import LOST
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import TargetStatus
 from meshkit.probes.reasons import OK, PROBER_FAULTS
@@ -53,7 +54,7 @@ def test_prometheus_accepts_rules(rules: Path) -> None:
     done = promtool(rules.parent, "check", "rules", "--lint-fatal", rules.name)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "11 rules found" in done.stdout
+    assert "13 rules found" in done.stdout
 
 
 def test_rules_fire_as_expected(rules: Path) -> None:
@@ -66,10 +67,16 @@ def test_rules_fire_as_expected(rules: Path) -> None:
 
 
 def test_rule_for_prober_faults_has_all_reasons(rules: Path) -> None:
-    named = re.findall(r'reason[!=]~"([^"]+)"', rules.read_text())
+    named = re.findall(r'(?<!untested{)reason[!=]~"([^"]+)"', rules.read_text())
 
     assert len(named) == 15
     assert {frozenset(reasons.split("|")) for reasons in named} == {PROBER_FAULTS}
+
+
+def test_rule_for_lost_nodes_has_all_reasons(rules: Path) -> None:
+    (named,) = re.findall(r'untested{reason=~"([^"]+)"', rules.read_text())
+
+    assert set(named.split("|")) == LOST
 
 
 def test_each_rule_has_a_case_in_which_it_fires(rules: Path) -> None:
@@ -162,5 +169,7 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    daemon = (Path(peer_results.__file__).with_name("daemon.py")).read_text()
+    daemon = "".join(
+        Path(peer_results.__file__).with_name(name).read_text() for name in ("daemon.py", "node_metrics.py")
+    )
     return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))

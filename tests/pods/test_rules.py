@@ -27,6 +27,7 @@ from meshkit.fleet.cluster import PlainCluster
 from meshkit.lab import images as lab_images
 from meshkit.model.exposure import Place
 from meshkit.pods.images import DEFAULT_IMAGE
+from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
 from meshkit.trace.plain.collect import containers as trace_containers
 
@@ -106,6 +107,12 @@ def create_temporary_agent(*, net_raw):
     return list_pods([TemporaryAgents(session, IMAGE, net_raw=net_raw)._create_job(PlainCluster("aks", "aks"))])
 
 
+def create_node_agent():
+    session = SimpleNamespace(kube={"aks": FakeCluster("aks")})
+    given = {"aks": values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)}
+    return list_pods([NodeAgents(session, "", given)._create_job(PlainCluster("aks", "aks"))])
+
+
 def create_stand_in():
     kube = FakeCluster("aks")
     kube.put({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})
@@ -147,6 +154,7 @@ BUILDERS = {
     "stand-in": ("trace/plain/collect/containers.py", create_stand_in),
     "temporary agent": ("probes/plain/temporary_agents.py", lambda: create_temporary_agent(net_raw=False)),
     "temporary agent for paths": ("probes/plain/temporary_agents.py", lambda: create_temporary_agent(net_raw=True)),
+    "node agent": ("probes/node_control/node_agents.py", create_node_agent),
     "proxies": (
         "expose/proxy_objects.py",
         lambda: list_pods(list(proxy_objects.create_objects(FEDERATION, PRIMARY, Place("aks", "shop")))),
@@ -163,6 +171,7 @@ RELEASES = {
     "mesh probe": ("mesh-probe", values.probe_values(FEDERATION, PRIMARY, rendering.ARCHIVE)),
     "plain agent": ("mesh-probe", OWN_IMAGE | {"mesh": False, "agent": {"archive": rendering.ARCHIVE}}),
     "schedule": ("mesh-probe-schedule", SCHEDULE),
+    "schedule for nodes": ("mesh-probe-schedule", SCHEDULE | {"nodes": {"probes": SCHEDULE["probes"]}}),
     "plain schedule": ("mesh-probe-schedule", SCHEDULE | {"mesh": False}),
     "digits": ("digits", OWN_IMAGE),
 }

@@ -105,3 +105,17 @@ groups:
         annotations:
           summary: "Prometheus gets no metrics from the mesh probe in {{ $labels.src_cluster }}"
           description: "Check that the agent is running, and that monitoring.namespaces contains the namespace of Prometheus."
+      - alert: MeshProbeNodeFault
+        expr: max by (src_cluster, scope, culprit, target) (meshkit_node_fault_loss_ratio) > @loss@
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.scope }} {{ $labels.culprit }} of {{ $labels.src_cluster }} loses {{ $value | humanizePercentage }} of the probes to {{ $labels.target }}"
+          description: "To see the nodes and other possible explanations, run: meshkit probe results --by node"
+      - alert: MeshProbeNodeLost
+        expr: max by (src_cluster, src_zone, src_node) (meshkit_node_untested{reason=~"not_ready|refused|silent|starting"})
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "node {{ $labels.src_node }} of {{ $labels.src_cluster }} has no probe results"
+          description: "The node is not ready, or its agent doesn't start or can't report. The label reason of meshkit_node_untested shows why."

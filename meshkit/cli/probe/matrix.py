@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
+from meshkit.cli.probe import nodes
 from meshkit.cli.probe.options import DatacenterOptions, Details, PaceOptions, ReportOptions
 from meshkit.cli.probe.plain import AgentOptions
 
@@ -10,6 +11,7 @@ from meshkit.cli.probe.plain import AgentOptions
 def matrix(
     *,
     pairs: DatacenterOptions,
+    by: nodes.By = None,
     pace: PaceOptions,
     report: ReportOptions,
     details: Details = False,
@@ -24,20 +26,31 @@ def matrix(
     In a federation, the command probes each layer, from the network to a request through the mesh. Look for the cause
     in the first layer that fails. It also checks that the mesh allows and denies connections as the intentions require.
 
+    With --by, a temporary pod on each node probes six other nodes, cluster DNS and the other clusters. The output names
+    the node, zone, node pool, kernel or node image that fails. The default is then 100 probes, one every 100ms, and
+    --from also takes a node or a zone.
+
     \b
     Examples:
       meshkit probe matrix --context aks --context eks
       meshkit probe matrix --tag env=prod --via pods --details
       meshkit probe matrix
+      meshkit probe matrix --by node
+      meshkit probe matrix --by zone --context aks --for 60s
       meshkit probe matrix --expect 'p99<120ms, loss<0.1%' --output junit > probes.xml
       meshkit probe matrix --for 5m --output html --write report.html
     """
     from meshkit.api import plain_probes
+    from meshkit.api.node_probes import NodeRun
     from meshkit.cli.probe import output
     from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
     output.check_file(report.file)
     wanted = ProbeRequest(pairs.sources, pairs.destinations)
+    if by:
+        run = NodeRun(wanted, parse_pace(from_nodes=True, **vars(pace)), by, report.expect)
+        nodes.show(nodes.probe(run, clusters, agents), report, details=details)
+        return
     if plain := agents.find_run(clusters, wanted, parse_pace(**vars(pace)), report.expect):
         with agents.attend() as caller:
             outcome = plain_probes.probe(caller, plain)

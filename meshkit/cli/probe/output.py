@@ -32,7 +32,17 @@ def check_file(file: Path | None) -> None:
 
 def show(outcome: ProbeReport, form: Form, file: Path | None, *, matrix: bool = False, details: bool = True) -> None:
     """Print or write the report. Exit with code 3 if a datacenter is unreachable, and with code 1 if probes failed."""
-    text = render(outcome, form, matrix=matrix, details=details)
+    write(render(outcome, form, matrix=matrix, details=details), file)
+    if form != "table" or file is not None:
+        _print_problems(outcome)
+    if outcome.missing:
+        raise typer.Exit(UnreachableError.exit_code)
+    if not outcome.succeeded:
+        raise typer.Exit(1)
+
+
+def write(text: str, file: Path | None) -> None:
+    """Write a report to a file (default: stdout)."""
     if file is None:
         console.print_text(text.removesuffix("\n"))
     else:
@@ -43,12 +53,6 @@ def show(outcome: ProbeReport, form: Form, file: Path | None, *, matrix: bool = 
                 f"can't write {file}: {error.strerror}", hint="choose another file with --write"
             ) from error
         console.say(f"wrote {file}")
-    if form != "table" or file is not None:
-        _print_problems(outcome)
-    if outcome.missing:
-        raise typer.Exit(UnreachableError.exit_code)
-    if not outcome.succeeded:
-        raise typer.Exit(1)
 
 
 @contextmanager

@@ -8,18 +8,23 @@ import typer
 
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
+from meshkit.cli.probe import nodes
 from meshkit.cli.probe.options import Details, ReportOptions
+from meshkit.errors import UsageError
+
+SINCE = "24h"
 
 
 def results(
     *,
     since: Annotated[
         str, typer.Option(metavar="TIME", help="Maximum age of the results, such as 30m, 24h or 7d.")
-    ] = "24h",
+    ] = SINCE,
     slo: Annotated[
         str | None,
         typer.Option(metavar="PERCENT", help="Objective for the share of successful probes, such as 99.9."),
     ] = None,
+    by: nodes.By = None,
     details: Details = False,
     report: ReportOptions,
     clusters: AnyClusters,
@@ -33,20 +38,32 @@ def results(
     --slo shows the availability, the remaining error budget and the time that wasn't measured. If the availability is
     below the objective, the exit code is 1.
 
+    --by shows the latest results of a schedule that probes from every node.
+
     \b
     Examples:
       meshkit probe results
       meshkit probe results --tag env=prod --since 30d --slo 99.9
+      meshkit probe results --by node
       meshkit probe results --since 7d --output html --write week.html
       meshkit probe results --since 1h --expect 'p99<120ms, loss<0.1%' --output junit
     """
-    from meshkit.api import plain_schedules, probe_runs
+    from meshkit.api import node_probes, plain_schedules, probe_runs
     from meshkit.cli.probe import output
     from meshkit.probes.slo import parse_objective
 
     output.check_file(report.file)
     percent = parse_objective(slo)
-    if choice := clusters.find_plain():
+    if by and (since != SINCE or slo):
+        hint = "remove --since and --slo. Prometheus can keep the history of the nodes' metrics"
+        raise UsageError("--by shows only the latest results", hint=hint)
+    choice = clusters.find_plain()
+    if by:
+        with terminal.attend() as caller:
+            latest = node_probes.read_latest(caller, choice or clusters.choice, by, report.expect)
+        nodes.show(latest, report, details=details)
+        return
+    if choice:
         with terminal.attend() as caller:
             outcome = plain_schedules.read_results(caller, choice, since, report.expect)
     else:

@@ -3,17 +3,27 @@
 from __future__ import annotations
 
 from meshkit.cli.any_clusters import AnyClusters
+from meshkit.cli.probe import nodes
 from meshkit.cli.probe.options import PaceOptions, ReportOptions, Selection
 from meshkit.cli.probe.plain import AgentOptions
 
 
 def run(
-    *, selection: Selection, pace: PaceOptions, report: ReportOptions, clusters: AnyClusters, agents: AgentOptions
+    *,
+    selection: Selection,
+    by: nodes.By = None,
+    pace: PaceOptions,
+    report: ReportOptions,
+    clusters: AnyClusters,
+    agents: AgentOptions,
 ) -> None:
     """Probe all layers between datacenters, a service through the mesh, or any address.
 
     Agents in the clusters send the probes. To send them from this machine, use local as the source. With --mechanism
     path, the default is one probe with a timeout of 15s. Clusters without a federation get temporary pods.
+
+    With --by, every node sends the probes, and the output names the culprit, as for meshkit probe matrix. The source
+    can then be a node or a zone, such as aks/aks-2.
 
     The exit code is 1 if an expectation isn't met. Without expectations, it is 1 if all probes of a kind fail. It is 3
     if a datacenter is unreachable. Ctrl-C prints the results so far, and exits with code 130.
@@ -25,17 +35,22 @@ def run(
       meshkit probe run aks eks --for 60s --rate 50 --expect 'p99<120ms, loss<0.1%'
       meshkit probe run aks/frontend eks/backend
       meshkit probe run aks db.internal.example:5432 --count 100
+      meshkit probe run aks db.internal.example:5432 --by node
       meshkit probe run local https://shop.example/health --expect 'certificate > 33%'
       meshkit probe run --from aks --mechanism dns --target name=backend.service.consul --target type=SRV
       meshkit probe run aks 10.1.2.3 --mechanism path
     """
     from meshkit.api import plain_probes
+    from meshkit.api.node_probes import NodeRun
     from meshkit.cli.probe import output
     from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
     output.check_file(report.file)
     wanted = ProbeRequest(*selection.ends, **selection.settings)
-    timing = parse_pace(selection.mechanism, **vars(pace))
+    timing = parse_pace(selection.mechanism, from_nodes=bool(by), **vars(pace))
+    if by:
+        nodes.show(nodes.probe(NodeRun(wanted, timing, by, report.expect), clusters, agents), report)
+        return
     with output.show_if_interrupted(report.output, report.file):
         if plain := agents.find_run(clusters, wanted, timing, report.expect):
             with agents.attend() as caller:

@@ -11,6 +11,7 @@ from meshkit.cli import console, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command import App
 from meshkit.cli.options import Output, Yes
+from meshkit.cli.probe import nodes
 from meshkit.cli.probe.plain import AgentOptions, refuse_in_federation
 from meshkit.compatibility.documents import add_old_fields
 from meshkit.runtime import hints
@@ -40,6 +41,7 @@ class ScheduleOptions:
             "(default: the installed values).",
         ),
     ] = ""
+    by: nodes.By = None
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the schedule without installing it.")] = False
 
 
@@ -59,11 +61,14 @@ def schedule(
     Clusters without a federation get an agent. For probes between them, each agent also gets a load balancer, unless
     you use --via pods.
 
+    With --by, the entries also run from an agent on every node, if they can. The key by does this for one entry.
+
     \b
     Examples:
       meshkit probe schedule
       meshkit probe schedule -f probes.yaml --yes
       meshkit probe schedule --tag env=prod --values monitoring.yaml
+      meshkit probe schedule --by node
       meshkit probe schedule list
       meshkit probe schedule delete
 
@@ -92,9 +97,10 @@ def schedule(
 def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptions) -> None:
     from meshkit.api import plain_schedules, probe_runs
 
+    by = options.by or ""
     if choice := clusters.find_plain():
         with agents.attend() as caller:
-            plan = plain_schedules.plan_schedule(caller, choice, options.file, options.values, agents.settings)
+            plan = plain_schedules.plan_schedule(caller, choice, options.file, options.values, agents.settings, by=by)
             if not options.dry_run:
                 plain_schedules.install_schedule(caller, plan)
         number = len(plan.wanted)
@@ -103,11 +109,12 @@ def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptio
         agents.require_defaults()
         refuse_in_federation(values=options.values)
         with terminal.attend(yes=agents.yes) as caller:
-            result = probe_runs.schedule(caller, clusters.choice, options.file, dry_run=options.dry_run)
+            result = probe_runs.schedule(caller, clusters.choice, options.file, by=by, dry_run=options.dry_run)
         number = len(result.changes)
         names = result.datacenters
     what = f"{'1 entry' if number == 1 else f'{number} entries'} in {', '.join(names)}"
-    done = f"scheduled {what}; to see the results, {_suggest('meshkit probe results', choice)}"
+    command = f"meshkit probe results --by {by}" if by else "meshkit probe results"
+    done = f"scheduled {what}; to see the results, {_suggest(command, choice)}"
     typer.echo(f"would schedule {what}" if options.dry_run else done)
 
 

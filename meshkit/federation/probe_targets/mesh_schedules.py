@@ -15,10 +15,12 @@ from meshkit.errors import MeshkitError
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.probe_targets import targets
+from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
+from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe_spec import ProbeSpec
 
 
@@ -38,12 +40,16 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
 
     An error in one cluster does not affect the other clusters. Run the command again to complete the schedule.
     """
-    resolved = targets.resolve_probes(context, wanted)
+    node_schedules.require_permissions(context, wanted)
+    view = discover_mesh(context) if any(spec.by for spec in wanted) else None
+    resolved = targets.resolve_probes(context, wanted, view)
+    gateways = {name: [address] for name, address in view.gateways.items()} if view else {}
     primary = context.federation.primary
 
     def install(dc: Datacenter) -> None:
         given = schedule_values(context.federation, dc, probe_agent.get_archive_name())
-        release = schedules.create_release(dc, wanted, resolved, given)
+        nodes = node_schedules.create_values(wanted, dc.name, gateways, dc.probe)
+        release = schedules.create_release(dc, wanted, resolved, {**given, **nodes})
         schedules.read_config_map(context, dc)  # don't replace a schedule of a newer format
         holding = (
             temporary_intentions.replace_pairs(context, resolved.pairs, Owner(SCHEDULE))
@@ -52,6 +58,8 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
         )
         with holding:
             schedules.install_release(context, dc, release)
+        if nodes:
+            node_schedules.wait_for_collector(context, schedules.TASK, dc)
 
     context.each(install)
 
@@ -66,7 +74,9 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
     for target in requests:
         target["roots"] = trusted
     if requests:
-        if found.get("jobs"):  # an older program can't read the configuration that this chart writes
+        if found.get("jobs") or found.get(
+            "nodes"
+        ):  # an older program can't read the configuration that this chart writes
             found["archive"] = probe_agent.ensure_archive(context, dc)
         helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, found))
 

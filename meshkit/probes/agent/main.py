@@ -1,4 +1,4 @@
-"""Run the agent's commands: ``serve`` (the daemon), ``run`` (one request on stdin), ``job`` and ``respond``."""
+"""Run the agent's commands: ``serve`` (the daemon), ``run`` (one request on stdin), and those for other pods."""
 
 from __future__ import annotations
 
@@ -40,6 +40,11 @@ def _parser() -> argparse.ArgumentParser:
     job.add_argument("--name", required=True, help="name of the job, which becomes part of the ConfigMap's name")
     respond = commands.add_parser("respond", help="answer the probes of other clusters, in a temporary pod")
     respond.add_argument("--name", required=True, help="name of this cluster")
+    node = commands.add_parser("node", help="send and answer the probes of one node")
+    node.add_argument("--name", required=True, help="name of this cluster")
+    node.add_argument("--collector", default="", help="host name of the collector, for a schedule")
+    collect = commands.add_parser("collect", help="collect and serve the results of all nodes")
+    collect.add_argument("--config", type=Path, required=True, help="path of nodes.json")
     return parser
 
 
@@ -54,6 +59,14 @@ def _run(arguments: argparse.Namespace) -> int:
 
         responder.create_responder("", responder.PORT, arguments.name, {}).serve_forever()
         return 0
+    if arguments.command == "node":
+        from meshkit.probes.agent import node_agent  # noqa: PLC0415
+
+        return node_agent.serve(arguments.name, arguments.collector)
+    if arguments.command == "collect":
+        from meshkit.probes.agent import node_collector  # noqa: PLC0415
+
+        return node_collector.serve(arguments.config)
     from meshkit.probes.agent import config  # noqa: PLC0415
 
     if arguments.command == "job":

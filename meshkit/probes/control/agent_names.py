@@ -9,6 +9,10 @@ PROBES_OBJECTS = "app=mesh-probe"
 
 SCHEDULE_RELEASE = "mesh-probe-schedule"
 
+# The Deployment that collects the results of scheduled probes from nodes.
+COLLECTOR = "mesh-probe-nodes"
+COLLECTOR_SELECTOR = "app=mesh-probe,component=node-collector"
+
 # The name of the agent's container in the probe's pod, and the agent's port. Upstreams use ports from 9101.
 AGENT_CONTAINER = "agent"
 AGENT_PORT = 9100

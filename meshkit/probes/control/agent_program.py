@@ -16,6 +16,7 @@ AGENT = Program(
         "meshkit/probes/*.py",
         "meshkit/probes/agent/*.py",
         "meshkit/probes/mechanisms/*.py",
+        "meshkit/probes/nodes/*.py",
         "h2/**/*.py",
         "hpack/**/*.py",
         "hyperframe/**/*.py",

@@ -69,7 +69,7 @@ def ensure_archive(session: AnySession, cluster: Cluster) -> str:
 
 
 def delete_old_archives(session: AnySession, cluster: Cluster) -> None:
-    """Delete ConfigMaps with the agent's program from earlier versions, unless a CronJob uses them."""
+    """Delete ConfigMaps with the agent's program from earlier versions, unless the schedule uses them."""
     kube = session.kube[cluster.name]
     keep = {get_archive_name()}
     keep.update(_list_mounted(kube, cluster))
@@ -79,8 +79,9 @@ def delete_old_archives(session: AnySession, cluster: Cluster) -> None:
 
 
 def _list_mounted(kube: Kube, cluster: Cluster) -> Iterator[str]:
-    for job in kube.list("CronJob", cluster.namespace, selector="app=mesh-probe"):
-        for volume in job["spec"]["jobTemplate"]["spec"]["template"]["spec"].get("volumes", ()):
+    jobs = [job["spec"]["jobTemplate"] for job in kube.list("CronJob", cluster.namespace, selector="app=mesh-probe")]
+    for workload in (*jobs, *kube.list("Deployment", cluster.namespace, selector=agent_names.COLLECTOR_SELECTOR)):
+        for volume in workload["spec"]["template"]["spec"].get("volumes", ()):
             if "configMap" in volume:
                 yield volume["configMap"]["name"]
 

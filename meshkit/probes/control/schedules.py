@@ -107,7 +107,7 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
     if release is None:
         helm_releases.uninstall(session, cluster, SCHEDULE_RELEASE)
         return
-    if release.values["jobs"]:
+    if release.values["jobs"] or "nodes" in release.values:
         probe_agent.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
     pending = partial(_find_agent_problem, session, cluster)
@@ -120,7 +120,7 @@ def create_release(
 ) -> ReleaseSpec | None:
     """Return the schedule's Helm release with the ``given`` values, or None if no probes run in the cluster."""
     probes = resolved.probes.get(cluster.name, ())
-    if not probes:
+    if not probes and "nodes" not in given:
         return None
     by_entry = {entry.name: [probe for probe in probes if resolved.entries[probe.id] == entry.name] for entry in wanted}
     loop = [probe.as_json() for probe in probes if probe.interval_s < CRON_JOB_FROM_S]
@@ -129,7 +129,11 @@ def create_release(
         for entry in wanted
         if entry.every_s >= CRON_JOB_FROM_S and by_entry[entry.name]
     ]
-    chosen = [asdict(entry) for entry in wanted if by_entry[entry.name]]
+    chosen = [
+        {key: value for key, value in asdict(entry).items() if value or key != "by"}  # older versions refuse the key
+        for entry in wanted
+        if by_entry[entry.name] or (entry.by and cluster.name in (entry.sources or (cluster.name,)))
+    ]
     raw = any(probe.target.mechanism == "path" for probe in probes)
     return ReleaseSpec(
         SCHEDULE_RELEASE,

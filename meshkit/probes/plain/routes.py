@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import cycle
 
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Progress
@@ -52,23 +53,39 @@ class Route:
 
 Routes = Mapping[Pair, Route]
 
+Spares = Sequence[Mapping[str, Agent]]
+"""Agents on other nodes, which check the routes that don't work for the first agents."""
 
-def check_pods(session: AnySession, agents: Mapping[str, Agent], pairs: Sequence[Pair]) -> dict[Pair, Route]:
+
+def check_pods(
+    session: AnySession, agents: Mapping[str, Agent], pairs: Sequence[Pair], spares: Spares = ()
+) -> dict[Pair, Route]:
     """Return the routes to the addresses of the agents' pods."""
     session.observe(Progress(TASK, "checking whether the pods reach each other"))
-    return _check(session, agents, {pair: Route(PODS, agents[pair[1]].address) for pair in pairs})
+    routes: dict[Pair, Route] = {}
+    for some in (agents, *spares):
+        if left := [pair for pair in pairs if pair not in routes or not routes[pair].works]:
+            checked = {pair: Route(PODS, some[pair[1]].address) for pair in left}
+            routes |= _check(session, some, checked, has_spares=bool(spares))
+    return routes
 
 
 def open_load_balancers(
-    balancers: LoadBalancers, agents: Mapping[str, Agent], pairs: Sequence[Pair], via: Mapping[str, str]
+    balancers: LoadBalancers,
+    agents: Mapping[str, Agent],
+    pairs: Sequence[Pair],
+    via: Mapping[str, str],
+    spares: Spares = (),
 ) -> dict[Pair, Route]:
     """Create a load balancer for each destination in ``via``. Return the routes, also those that never work."""
     session = balancers.session
     hosts = session.each(lambda c: balancers.create(c, agents[c.name], via[c.name]), map(session.get_cluster, via))
     routes = {pair: Route(via[pair[1]], hosts[pair[1]]) for pair in pairs}
+    turns = cycle((agents, *spares))
 
     def pending() -> str:
-        routes.update(_check(session, agents, {pair: route for pair, route in routes.items() if not route.works}))
+        left = {pair: route for pair, route in routes.items() if not route.works}
+        routes.update(_check(session, next(turns), left, has_spares=bool(spares)))
         waiting = (pair for pair, route in routes.items() if not route.works)
         return next((f"load balancer of {there} not reachable from {here} yet" for here, there in waiting), "")
 
@@ -138,16 +155,19 @@ def _create_name_request(pair: Pair, route: Route) -> ProbeTarget:
     return HttpTarget(url=url, contains=f'"meshkit-probe": "{pair[1]}"')
 
 
-def _check(session: AnySession, agents: Mapping[str, Agent], routes: Routes) -> dict[Pair, Route]:
-    """Return the routes with the result of a few requests. Raise MeshkitError if an agent can't send them."""
+def _check(
+    session: AnySession, agents: Mapping[str, Agent], routes: Routes, *, has_spares: bool = False
+) -> dict[Pair, Route]:
+    """Return the routes with the result of a few requests. Raise MeshkitError if the only agent can't send them."""
     probes: dict[str, tuple[Probe, ...]] = {}
     for pair, route in routes.items():
         probe = CHECK.create_probe(_get_series(pair), _create_name_request(pair, route))
         probes[pair[0]] = (*probes.get(pair[0], ()), probe)
     plan = ProbePlan(probes, pods={name: agent.pod for name, agent in agents.items()})
-    windows, missing = runs.collect_windows(session, plan, runs.RunLength(CHECK_COUNT, grace_s=session.timeout_s))
+    length = runs.RunLength(CHECK_COUNT, grace_s=None if has_spares else session.timeout_s)
+    windows, missing = runs.collect_windows(session, plan, length)
     errors = {name: MeshkitError(f"can't run the probe agent: {why}", scope=name) for name, why in missing.items()}
-    session.raise_errors(errors, len(probes))
+    session.raise_errors({} if has_spares else errors, len(probes))
     checked = dict(routes)
     for series, summary in merge_summaries(windows).items():
         pair = series.source, series.destination

@@ -60,7 +60,7 @@ def adapt_spec(spec: ProbeSpec, names: Sequence[str]) -> ProbeSpec:
         raise UsageError(f"layer {spec.layers[-1]} exists only in a federation", hint=f"use only the layer {NETWORK}")
     if LOCAL in spec.sources:
         raise UsageError("without a federation, this machine can probe only addresses", hint="probe from a cluster")
-    if not list_pairs([spec], names):
+    if not list_pairs([spec], names) and not spec.by:
         hint = "add another --context, or probe an address such as db.example:5432"
         raise UsageError("probes between clusters need at least two clusters", hint=hint)
     return replace(spec, layers=(NETWORK,))
@@ -82,7 +82,7 @@ def list_pairs(wanted: Sequence[ProbeSpec], names: Sequence[str]) -> list[tuple[
 
 def list_sources(wanted: Sequence[ProbeSpec], names: Sequence[str]) -> list[str]:
     """Return the clusters that send probes."""
-    sources = {source for spec in wanted if spec.kind != LAYER_PROBES for source in spec.sources or names}
+    sources = {source for spec in wanted if spec.kind != LAYER_PROBES or spec.by for source in spec.sources or names}
     sources |= {source for source, _ in list_pairs(wanted, names)}
     return [name for name in names if name in sources]
 

@@ -66,8 +66,18 @@ class TemporaryAgents:
 
     def start(self, cluster: Cluster) -> Agent:
         """Create a cluster's agent, and wait until it runs."""
-        kube = self._session.kube[cluster.name]
         agents.require_permissions(self._session, cluster, PERMISSIONS, "edit")
+        job, _ = self._create_owners(cluster)
+        try:
+            return agents.wait_for_agent(self._session, cluster, job, self._labels)
+        except PodError as error:
+            if self._name in error.hint:  # only the events will still exist
+                error.hint = f"look for the cause: {kubectl(cluster.context, cluster.namespace)} get events"
+            raise
+
+    def _create_owners(self, cluster: Cluster) -> tuple[Manifest, Manifest]:
+        """Create the Job and the ConfigMap with the program. Return the Job, and the ConfigMap's identity."""
+        kube = self._session.kube[cluster.name]
         self._jobs[cluster.name] = Ref("Job", self._name, cluster.namespace)
         try:
             job = kube.create(self._create_job(cluster))
@@ -75,13 +85,9 @@ class TemporaryAgents:
             hint = "choose a namespace that exists in all clusters: --namespace NAMESPACE"
             raise UsageError(f"namespace {cluster.namespace} does not exist", hint, scope=cluster.name) from error
         metadata = agents.create_metadata(self._name, job, self._labels | MANAGED)
-        kube.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "binaryData": AGENT.binary_data})
-        try:
-            return agents.wait_for_agent(self._session, cluster, job, self._labels)
-        except PodError as error:
-            if self._name in error.hint:  # only the events will still exist
-                error.hint = f"look for the cause: {kubectl(cluster.context, cluster.namespace)} get events"
-            raise
+        kind = {"apiVersion": "v1", "kind": "ConfigMap"}
+        created = kube.create({**kind, "metadata": metadata, "binaryData": AGENT.binary_data, "immutable": True})
+        return job, kind | {"metadata": created["metadata"]}
 
     def _get_deadline_s(self) -> int:
         return round(time.monotonic() - self._began) + DEADLINE_S

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar
+from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, create_model
 
@@ -102,6 +102,7 @@ class ProbeSchema(SchemaModel):
     as_: Annotated[Service, Field(alias="as")] = ""
     from_: Annotated[Datacenters, Field(alias="from")] = Field([])
     to: Datacenters = Field([])
+    by: Annotated[Literal["node", "zone"], Field(description="node or zone")] = ""  # type: ignore[assignment]
     every: _duration(MIN_EVERY_S, MAX_EVERY_S) = DEFAULT_INTERVAL_S  # type: ignore[valid-type]
     timeout: _duration(MIN_TIMEOUT_S, MAX_TIMEOUT_S) = DEFAULT_TIMEOUT_S  # type: ignore[valid-type]
     expect: Annotated[

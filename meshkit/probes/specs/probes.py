@@ -20,7 +20,7 @@ from meshkit.probes.layers import LAYERS
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S
 from meshkit.probes.probe_spec import CRON_INTERVALS_S, CRON_JOB_FROM_S, LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.specs import probe_budget, probe_schema
+from meshkit.probes.specs import node_entries, probe_budget, probe_schema
 from meshkit.probes.specs.probe_schema import KINDS, MECHANISMS
 
 DEFAULT = ProbeSpec(LAYER_PROBES)
@@ -150,6 +150,7 @@ def _create_spec(entry: Any) -> ProbeSpec:
         every_s=entry.every,
         timeout_s=entry.timeout,
         expect=entry.expect,
+        by=entry.by,
     )
 
 
@@ -167,6 +168,8 @@ def _check_spec(wanted: ProbeSpec, where: Where, *, scheduled: bool) -> Iterator
             "probes of layers need two different datacenters",
             "choose another destination, or specify only the source to probe all other datacenters",
         )
+    if wanted.by and (obstacle := node_entries.find_obstacle(wanted, scheduled=scheduled)):
+        yield Problem((*where, "by"), obstacle, "remove the key by")
     if scheduled:
         yield from _check_times(wanted, where)
 

@@ -32,6 +32,9 @@ MAX_TIMEOUT_S = 60.0
 DEFAULTS = {"": (20, "200ms", "3s"), "path": (1, "10s", "15s")}
 """Default count, interval and timeout of a run, by mechanism. The empty key is for all other mechanisms."""
 
+NODE_DEFAULTS = (100, "100ms", "3s")
+"""The same for probes from every node, which must tell a few percent of loss from chance."""
+
 HTTPS_PORT = 443
 HOST_FIELDS = {"dns": "name"}
 """Name of the field that contains the host, for mechanisms where it isn't ``host``."""
@@ -78,9 +81,10 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
     duration: str | float = "",
     rate: float | None = None,
     timeout: str | float = "",
+    from_nodes: bool = False,
 ) -> Pace:
     """Return the options as numbers, or raise UsageError."""
-    usual_count, usual_interval, usual_timeout = DEFAULTS.get(mechanism, DEFAULTS[""])
+    usual_count, usual_interval, usual_timeout = NODE_DEFAULTS if from_nodes else DEFAULTS.get(mechanism, DEFAULTS[""])
     if count is not None and duration != "":
         raise UsageError("--count can't be combined with --for", hint="remove --count or --for")
     if interval != "" and rate is not None:

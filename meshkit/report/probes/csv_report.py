@@ -39,26 +39,27 @@ def _row(window: Summary, *, unhealthy: bool) -> tuple[str, ...]:
     return (
         format_time(window.begin),
         f"{window.width_s:g}",
-        *map(_text, (series.source, series.destination, series.service, series.probe)),
+        *map(format_text, (series.source, series.destination, series.service, series.probe)),
         "yes" if unhealthy else "no",
         *map(str, (window.sent, window.failed, window.resent)),
-        *map(_number, (window.loss, low, high)),
-        *(_number(latency.quantile(q)) for q in (0.5, 0.9, 0.99)),
-        _number(window.jitter_s),
+        *map(format_number, (window.loss, low, high)),
+        *(format_number(latency.quantile(q)) for q in (0.5, 0.9, 0.99)),
+        format_number(window.jitter_s),
         window.latency_of,
         window.rtt_source,
-        _number(window.rtt_error_s or None),
+        format_number(window.rtt_error_s or None),
         *map(str, (window.late, window.skipped)),
-        _text(window.main_reason),
-        _text(window.fault),
+        format_text(window.main_reason),
+        format_text(window.fault),
     )
 
 
-def _number(value: float | None) -> str:
+def format_number(value: float | None) -> str:
+    """Return a number without an exponent, or an empty string for None."""
     return "" if value is None else f"{value:.9f}".rstrip("0").rstrip(".")
 
 
-def _text(value: str) -> str:
+def format_text(value: str) -> str:
     """Return text as one line. Add a leading apostrophe if a spreadsheet would treat the text as a formula."""
     line = format_one_line(value)
     return f"'{line}" if line.startswith(FORMULA) else line

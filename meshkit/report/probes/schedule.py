@@ -24,7 +24,7 @@ def get_rows(wanted: Sequence[ProbeSpec]) -> list[tuple[str, ...]]:
             ", ".join(entry.sources) or ALL,
             ", ".join(entry.destinations) or (ALL if entry.kind in {LAYER_PROBES, SERVICE} else "-"),
             duration.format_duration(entry.every_s),
-            "CronJob" if entry.every_s >= CRON_JOB_FROM_S else "agent",
+            "CronJob" if entry.every_s >= CRON_JOB_FROM_S else "agent and nodes" if entry.by else "agent",
             ", ".join(entry.expect) or "-",
         )
         for entry in wanted
@@ -69,6 +69,7 @@ def as_json(wanted: Sequence[ProbeSpec]) -> list[dict[str, Any]]:
             "every_s": entry.every_s,
             "timeout_s": entry.timeout_s,
             "expect": list(entry.expect),
+            **({"by": entry.by} if entry.by else {}),
         }
         for entry in wanted
     ]

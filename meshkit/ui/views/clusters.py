@@ -13,12 +13,14 @@ from meshkit.platforms.catalog import get_platform
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import bar, scroll, section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag
+from meshkit.report.html.nodes import create_cluster
 from meshkit.report.html.scale import format_date
+from meshkit.ui import nodes
 from meshkit.ui.overview import IMPLIED, WORST_FIRST, Overview
 from meshkit.ui.paths import Path
 from meshkit.ui.problem import Problem
 from meshkit.ui.views.matrix import SIGNS
-from meshkit.ui.views.parts import action, clock, heading, problem_list, view
+from meshkit.ui.views.parts import action, clock, fix, heading, problem_list, view
 from meshkit.ui.world import Cluster
 
 SECTION = "/clusters"
@@ -64,9 +66,25 @@ def cluster(seen: Overview, name: str) -> Markup:
         cluster_table(seen, [name]),
         section("Problems", problem_list(problems, seen.now)),
         section("Paths", _paths(seen, name)),
+        section("Zones and nodes", _nodes(seen, name)),
         section("Certificates", _certificates(dc.certificates, seen.now)) if dc else None,
         section("Servers", _servers(dc.servers)) if dc else None,
     )
+
+
+def _nodes(seen: Overview, name: str) -> Content:
+    """Return the faults, zones and nodes of a cluster, and why they have no current results."""
+    part = seen.clusters[name].nodes
+    report = nodes.get_report(seen.clusters, name)
+    notice = None
+    if part.error:
+        age = f" This is the state as of {clock(part.at)}." if report else ""
+        notice = tag("div", tag("p", f"Can't read the nodes: {part.error}.{age}"), fix(part.hint), class_="card notice")
+    elif report and not report.rows:
+        command = fix(f"meshkit probe schedule --by node {seen.selection}".rstrip())
+        text = "There are no results from the nodes. To probe from every node, run:"
+        notice = tag("div", tag("p", text), command, class_="card notice")
+    return create_cluster(report, name, notice) if report else notice
 
 
 def _get_columns(seen: Overview) -> Sequence[str]:

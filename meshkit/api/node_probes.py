@@ -1,0 +1,264 @@
+"""Probe from every node of clusters with or without a federation, and read the results of such a schedule."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any
+
+from meshkit.api import plain_probes, probe_runs
+from meshkit.api.plain_clusters import ClusterChoice
+from meshkit.consul.values import schedule_values
+from meshkit.errors import MeshkitError, UsageError
+from meshkit.events import Finished, Started
+from meshkit.federation.caller import Caller
+from meshkit.federation.desired.lookup import FederationChoice
+from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
+from meshkit.fleet.cluster import PlainCluster
+from meshkit.fleet.session import AnySession
+from meshkit.probes.agent import responder
+from meshkit.probes.node_control import measurement, node_schedules, selection, targets
+from meshkit.probes.node_control.node_agents import NodeAgents
+from meshkit.probes.node_control.selection import Nodes
+from meshkit.probes.nodes import node_report, planning
+from meshkit.probes.nodes.inventory import Node
+from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.probes.plain import agents, routes, settings
+from meshkit.probes.plain.settings import PODS, AgentSettings
+from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
+from meshkit.probes.specs import node_entries
+from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
+from meshkit.report.formatting import count, format_duration
+
+MANY_PODS = 100
+"""The number of temporary pods above which a run asks for confirmation."""
+
+RESPONDERS = 3
+"""The number of a cluster's agents that other clusters probe. All nodes probe the same ones, so they are comparable."""
+
+FindAddresses = Callable[[NodeAgents, Nodes, Sequence[routes.Pair]], tuple[Mapping[str, targets.Addresses], list[str]]]
+"""A function that returns the addresses of the pairs' destinations by source, and notes about them."""
+
+
+@dataclass(frozen=True)
+class NodeRun:
+    """The arguments of a run. A source is a cluster, a node, a zone, or one of these two after ``CLUSTER/``."""
+
+    wanted: ProbeRequest
+    timing: Pace
+    by: str
+    expect: Sequence[str] = ()
+
+    def __post_init__(self) -> None:
+        node_entries.check_by(self.by)
+        if LOCAL in self.wanted.sources:
+            raise UsageError("--by: this machine has no nodes", hint="use a cluster, a node or a zone as the source")
+        timing = self.timing
+        if (timing.count or (timing.for_s or 0) / timing.interval_s) < planning.MIN_PROBES:
+            text = f"--by needs at least {planning.MIN_PROBES} probes of each kind"
+            raise UsageError(text, hint="raise --count or --for, or use a shorter --interval")
+
+    @property
+    def clusters(self) -> list[str]:
+        """The words of the arguments that can be clusters."""
+        return list(dict.fromkeys(word.partition("/")[0] for word in self.wanted.places))
+
+
+@dataclass(frozen=True)
+class _Site:
+    """The clusters of a run. Without a ``federation``, destinations need agents too."""
+
+    session: AnySession
+    clusters: Sequence[PlainCluster]
+    find_addresses: FindAddresses
+    errors: Mapping[str, MeshkitError] = field(default_factory=dict)
+    federation: str = ""
+    image: str = ""
+    values: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
+
+    def find_cluster(self, word: str) -> str:
+        """Return the name of the cluster with this name or context, or an empty string."""
+        known = {each.context: each.name for each in self.clusters} | {each.name: each.name for each in self.clusters}
+        return known.get(word, "")
+
+
+def probe_plain(caller: Caller, choice: ClusterChoice, run: NodeRun, given: AgentSettings) -> NodeReport:
+    """Probe from the nodes of clusters without a federation. Ask before creating load balancers or many pods."""
+    found = choice.connect(caller, settings.RUN_NAMESPACE)
+    find = partial(_find_routes, caller, found.session, given)
+    return _probe(caller, _Site(found.session, found.clusters, find, found.errors, image=given.image), run)
+
+
+def probe_mesh(caller: Caller, choice: FederationChoice, run: NodeRun) -> NodeReport:
+    """Probe from the nodes of a federation. The other datacenters are their mesh gateways."""
+    with caller.connect(*choice.find(caller)) as context:
+        federation = context.federation
+
+        def find_gateways(*_: object) -> tuple[dict[str, targets.Addresses], list[str]]:
+            known = discover_mesh(context, catalogs=False).gateways
+            addresses = {name: [address] for name, address in known.items()}
+            unknown = [dc.name for dc in federation.datacenters if dc.name not in known]
+            notes = [f"{name}: not probed, because the address of its mesh gateway is unknown" for name in unknown]
+            return {dc.name: addresses for dc in federation.datacenters}, notes
+
+        clusters = [PlainCluster(dc.name, dc.context) for dc in federation.datacenters]
+        values = {dc.name: schedule_values(federation, dc, "") for dc in federation.datacenters}
+        return _probe(caller, _Site(context, clusters, find_gateways, federation=federation.name, values=values), run)
+
+
+def read_latest(
+    caller: Caller, choice: ClusterChoice | FederationChoice, by: str, expect: Sequence[str] = ()
+) -> NodeReport:
+    """Return the latest results of the scheduled probes from nodes."""
+    node_entries.check_by(by)
+    probe_runs.parse_conditions(expect)
+    if isinstance(choice, ClusterChoice):
+        found = choice.connect_to_agents(caller)
+        return _read_collectors(found.session, by, expect, errors=found.errors, options=choice.options)
+    with caller.connect(*choice.find(caller)) as context:
+        return replace(_read_collectors(context, by, expect, errors={}), federation=context.federation.name)
+
+
+def _read_collectors(
+    session: AnySession, by: str, expect: Sequence[str], *, errors: Mapping[str, MeshkitError], options: str = ""
+) -> NodeReport:
+    """Return the latest results of a schedule. ``errors`` has unreachable clusters, and ``options`` select all."""
+    found, failed = session.try_each(partial(node_schedules.read_results, session))
+    failed |= errors
+    results = [each for each in found.values() if each]
+    if not results:
+        session.raise_errors(failed, len(found) + len(failed))
+        hint = f"create a schedule: meshkit probe schedule --by {by} {options}".rstrip()
+        raise MeshkitError("found no scheduled probes from nodes", hint=hint)
+    now = time.time()
+    return replace(
+        node_report.create_report(results, by, expect),
+        missing={name: error.text for name, error in failed.items()},
+        notes=tuple(f"{name}: the schedule has no probes from nodes" for name, each in found.items() if each is None),
+        began=now,
+        ended=now,
+    )
+
+
+def _probe(caller: Caller, site: _Site, run: NodeRun) -> NodeReport:
+    session = site.session
+    listed, errors = session.try_each(partial(selection.read_nodes, session))
+    errors |= site.errors
+    sources = _select_sources(site, run, listed, errors)
+    spec = _create_spec(site, run, listed, list(sources))
+    names = [each.name for each in site.clusters]
+    pairs = settings.list_pairs([spec], names)
+    destinations = () if site.federation else [there for _, there in pairs]
+    chosen = {name: _choose_responders(listed.get(name, ())) for name in destinations} | sources
+    errors = {name: error for name, error in errors.items() if name in chosen}
+    with NodeAgents(session, site.image, site.values) as temporary:
+        started, failed = _start(caller, temporary, {name: chosen[name] for name in chosen if name not in errors})
+        errors |= failed
+        if not sources.keys() & started.keys():
+            session.raise_errors(errors, len(chosen))
+        running = [name for name in started if any(not node.untested for node in started[name])]
+        pairs = [(here, there) for here, there in pairs if here in running and (site.federation or there in running)]
+        addresses, notes = site.find_addresses(temporary, started, pairs) if pairs else ({}, [])
+        senders = [name for name in sources if name in started]
+        templates = {name: targets.create_templates(spec, name, addresses.get(name, {})) for name in senders}
+        report = _measure(caller, temporary, measurement.Measurement(session, started, templates, run.timing), run.by)
+    if spec.kind == LAYER_PROBES and not site.federation:
+        notes += [f"{name}: not probed, because it has no agent" for name in started if name not in running]
+    failing = sorted({fault.cluster for fault in report.faults if len(fault.nodes) == fault.tested})
+    notes = [*report.notes, *notes, *routes.describe_policies(session, failing)]
+    missing = {name: error.text for name, error in errors.items()}
+    return replace(report, federation=site.federation, missing=missing, notes=tuple(dict.fromkeys(notes)))
+
+
+def _select_sources(
+    site: _Site, run: NodeRun, listed: Nodes, errors: Mapping[str, MeshkitError]
+) -> dict[str, Sequence[Node]]:
+    """Return the nodes that send probes, by cluster."""
+    selected: dict[str, set[Node]] = {}
+    for word in run.wanted.sources or [each.name for each in site.clusters]:
+        prefix, _, name = word.rpartition("/")
+        if whole := site.find_cluster(word):
+            selected.setdefault(whole, set()).update(listed.get(whole, ()))
+            continue
+        scope = [site.find_cluster(prefix)] if site.find_cluster(prefix) else [each.name for each in site.clusters]
+        known = {cluster: listed[cluster] for cluster in scope if cluster in listed}
+        name = name if site.find_cluster(prefix) else word
+        if not selection.find_named(name, known):
+            site.session.raise_errors({key: errors[key] for key in scope if key in errors}, len(scope))
+        for cluster, nodes in selection.require_named(name, known).items():
+            selected.setdefault(cluster, set()).update(nodes)
+    return {name: selection.add_references(nodes, listed.get(name, ())) for name, nodes in selected.items()}
+
+
+def _create_spec(site: _Site, run: NodeRun, listed: Nodes, sources: Sequence[str]) -> ProbeSpec:
+    destinations = []
+    for word in run.wanted.destinations:
+        if not site.find_cluster(word) and selection.find_named(word.rpartition("/")[2], listed):
+            hint = "use a cluster or an address. Each node also probes other nodes of its own cluster"
+            raise UsageError(f"{word}: a node or a zone can't be the destination", hint=hint)
+        destinations.append(word if site.federation else plain_probes.find_name(word, site.clusters))
+    wanted = replace(run.wanted, sources=sources, destinations=destinations)
+    is_inside = len(sources) == 1 and destinations == list(sources)  # other probes refuse this
+    names = [each.name for each in site.clusters]
+    spec = create_spec(replace(wanted, destinations=()) if is_inside else wanted, names, run.timing, run.expect)
+    return node_entries.require_for_nodes(replace(spec, destinations=tuple(sources)) if is_inside else spec, run.by)
+
+
+def _choose_responders(nodes: Sequence[Node]) -> list[Node]:
+    return selection.spread([node for node in nodes if not node.untested], RESPONDERS)
+
+
+def _start(caller: Caller, temporary: NodeAgents, nodes: Nodes) -> tuple[Nodes, Mapping[str, MeshkitError]]:
+    pods = sum(not node.untested for some in nodes.values() for node in some)
+    if pods > MANY_PODS:
+        caller.confirm(f"start a temporary pod on each of {pods:,} nodes in {', '.join(nodes)}?")
+    began = time.monotonic()
+    caller.observe(Started(agents.TASK))
+    started, errors = temporary.start_all(nodes)
+    if started:
+        running = sum(not node.untested for some in started.values() for node in some)
+        caller.observe(Finished(agents.TASK, time.monotonic() - began, text=count(running, "temporary pod")))
+    return started, errors
+
+
+def _find_routes(  # noqa: PLR0913, PLR0917 - a partial binds the first three
+    caller: Caller,
+    session: AnySession,
+    given: AgentSettings,
+    temporary: NodeAgents,
+    nodes: Nodes,
+    pairs: Sequence[routes.Pair],
+) -> tuple[dict[str, targets.Addresses], list[str]]:
+    """Choose the routes with several agents of each cluster, so that a broken node doesn't decide."""
+    responders = {name: found for name, some in nodes.items() if (found := _choose_responders(some))}
+    first, *spares = (
+        {name: temporary.get_agent(name, some[number % len(some)]) for name, some in responders.items()}
+        for number in range(max(map(len, responders.values())))
+    )
+    chosen = plain_probes.choose_routes(caller, session, first, pairs, given, spares=spares)
+    addresses: dict[str, dict[str, list[tuple[str, int]]]] = {}
+    for (here, there), route in chosen.items():
+        hosts = [node.address for node in responders[there]] if route.via == PODS else [route.host]
+        if not route.is_foreign:  # its connections would succeed
+            addresses.setdefault(here, {})[there] = [(host, responder.PORT) for host in hosts]
+    return dict(addresses), routes.describe(session, chosen)
+
+
+def _measure(caller: Caller, temporary: NodeAgents, planned: measurement.Measurement, by: str) -> NodeReport:
+    session = planned.session
+    began = time.time()
+    caller.observe(Started(measurement.TASK, expected_s=planned.duration_s))
+    results = {each.cluster: each for each in planned.run()}
+    clusters = map(session.get_cluster, results)
+    after, _ = session.try_each(lambda cluster: temporary.mark_stopped(cluster, results[cluster.name].nodes), clusters)
+    current = [replace(each, nodes=after.get(name, each.nodes)) for name, each in results.items()]
+    report = node_report.create_report(current, by)
+    text = f"{count(sum(row.sent for row in report.rows), 'probe')} from {count(planned.senders, 'node')}"
+    caller.observe(Finished(measurement.TASK, time.time() - began, text=text))
+    notes = []
+    interval_s = planning.get_shared_interval_s(planned.timing.interval_s, planned.senders)
+    if interval_s > planned.timing.interval_s:
+        notes.append(f"to limit the load, each node probed shared targets only every {format_duration(interval_s)}")
+    return replace(report, began=began, ended=time.time(), notes=tuple(notes))

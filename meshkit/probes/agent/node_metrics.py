@@ -1,0 +1,60 @@
+"""Create the metrics of a cluster's nodes. Each node has two series for each target, whatever its number of peers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from meshkit.pods.inside.prometheus import Labels, MetricFamily
+from meshkit.probes.nodes import diagnosis, node_report
+from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.inventory import NODE, ZONE
+from meshkit.probes.nodes.results import NodeResults
+
+
+def list_families(results: NodeResults) -> list[MetricFamily]:
+    """Return the faults, the figures of each node or zone, and the untested nodes."""
+    own = (("src_cluster", results.cluster),)
+    faults = diagnosis.find_faults(results)
+    zones = {node.name: node.zone for node in results.nodes}
+
+    def get_labels(name: str) -> Labels:
+        place = (("src_zone", name),) if results.by == ZONE else (("src_zone", zones[name]), ("src_node", name))
+        return *own, *place
+
+    rows = [((*get_labels(row.name), ("target", row.target)), row) for row in node_report.list_rows(results, faults)]
+    untested = [
+        ((*own, ("src_zone", node.zone), ("src_node", node.name), ("reason", node.untested)), 1)
+        for node in results.nodes
+        if node.untested
+    ]
+    return [
+        MetricFamily(
+            "meshkit_node_fault_loss_ratio",
+            "gauge",
+            "Share of the probes that a culprit loses.",
+            list({(*own, *labels): loss for labels, loss in _list_culprits(faults)}.items()),
+        ),
+        MetricFamily(
+            "meshkit_node_loss_ratio",
+            "gauge",
+            "Share of the latest probes that failed or lost a packet.",
+            [(labels, row.loss) for labels, row in rows],
+        ),
+        MetricFamily(
+            "meshkit_node_latency_seconds",
+            "gauge",
+            "Median latency of the latest probes.",
+            [(labels, row.median_s) for labels, row in rows if row.median_s is not None],
+        ),
+        MetricFamily("meshkit_node_untested", "gauge", "Nodes that are not tested, with the reason.", untested),
+        MetricFamily("meshkit_nodes_tested", "gauge", "Nodes with results.", [(own, len(zones) - len(untested))]),
+    ]
+
+
+def _list_culprits(faults: Sequence[Fault]) -> Iterator[tuple[Labels, float]]:
+    """Yield each culprit with each target. Leave out faults that result from others."""
+    for fault in faults:
+        if not fault.causes:
+            for name in fault.nodes if fault.scope == NODE else (fault.name,):
+                for target in fault.targets:
+                    yield (("scope", fault.scope), ("culprit", name), ("target", target)), fault.loss

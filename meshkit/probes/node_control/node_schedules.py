@@ -1,0 +1,104 @@
+"""Add the agents of all nodes to a cluster's schedule, and read the results of their collector."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from http import HTTPStatus
+from typing import Any
+
+from meshkit.backends.base.kube import Permission, Ref
+from meshkit.errors import ForbiddenError, UnreachableError, UsageError
+from meshkit.fleet.cluster import Cluster
+from meshkit.fleet.pods import get_unready_reason
+from meshkit.fleet.session import AnySession
+from meshkit.kubernetes import is_ready, kubectl
+from meshkit.probes.agent.node_agent import KEPT, KEPT_FOR_PEERS
+from meshkit.probes.agent.node_protocol import METRICS_PORT
+from meshkit.probes.control.agent_names import COLLECTOR, COLLECTOR_SELECTOR
+from meshkit.probes.node_control import targets
+from meshkit.probes.nodes.inventory import NODE, ZONE
+from meshkit.probes.nodes.results import PEERS, NodeResults
+from meshkit.probes.probe import Probe
+from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
+
+PERMISSIONS = (
+    Permission("list", "nodes"),
+    Permission("create", "clusterroles", "rbac.authorization.k8s.io"),
+    Permission("create", "clusterrolebindings", "rbac.authorization.k8s.io"),
+    Permission("create", "priorityclasses", "scheduling.k8s.io"),
+)
+
+
+def list_entries(wanted: Sequence[ProbeSpec], cluster: str) -> list[ProbeSpec]:
+    """Return the entries that run on the nodes of a cluster."""
+    return [spec for spec in wanted if spec.by and cluster in (spec.sources or (cluster,))]
+
+
+def require_permissions(session: AnySession, wanted: Sequence[ProbeSpec]) -> None:
+    """Raise ForbiddenError unless the user may create the objects for nodes that belong to no namespace."""
+
+    def require(cluster: Cluster) -> None:
+        kube = session.kube[cluster.name]
+        if lacking := [f"{each.verb} {each.resource}" for each in PERMISSIONS if not kube.can(each)]:
+            hint = "ask a cluster administrator to create the schedule, or schedule no probes from nodes"
+            raise ForbiddenError(f"no permission to {', '.join(lacking)}", hint=hint, scope=cluster.name)
+
+    session.each(require, [cluster for cluster in session.clusters if list_entries(wanted, cluster.name)])
+
+
+def create_values(
+    wanted: Sequence[ProbeSpec], cluster: str, addresses: targets.Addresses, probe_values: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the schedule's Helm values for nodes, or none. ``probe_values`` are the user's for the mesh probe."""
+    entries = list_entries(wanted, cluster)
+    templates: dict[str, Probe] = {}
+    for spec in entries:
+        if spec.kind != LAYER_PROBES and spec.name in addresses:
+            text = f"{spec.name}: an entry that runs from nodes can't have the name of a cluster"
+            raise UsageError(text, hint="rename the entry")
+        for template in targets.create_templates(spec, cluster, addresses):
+            # Peers get more probes, so that their latest ones cover the same time as those of the other targets.
+            share = KEPT / KEPT_FOR_PEERS if template.id == PEERS else 1.0
+            templates.setdefault(template.id, replace(template, interval_s=template.interval_s * share))
+    if not templates:
+        return {}
+    monitoring = probe_values.get("monitoring") or {}
+    nodes = {
+        "by": NODE if any(spec.by == NODE for spec in entries) else ZONE,
+        "probes": [template.as_json() for template in templates.values()],
+        "networkPolicies": (probe_values.get("networkPolicies") or {}).get("enabled", True),
+        "monitoring": {
+            key: monitoring[key] for key in ("enabled", "namespaces", "serviceMonitor") if key in monitoring
+        },
+    }
+    return {"nodes": nodes}
+
+
+def wait_for_collector(session: AnySession, task: str, cluster: Cluster) -> None:
+    """Wait until the collector runs. Don't wait for the agents, because some nodes may never run one."""
+    kube = session.kube[cluster.name]
+    ref = Ref("Deployment", COLLECTOR, cluster.namespace)
+    pods = {cluster.name: COLLECTOR_SELECTOR}
+    session.wait(task, cluster.name, lambda: get_unready_reason(kube.get(ref), "node collector"), pods=pods)
+
+
+def read_results(session: AnySession, cluster: Cluster) -> NodeResults | None:
+    """Return the latest results of a cluster's nodes, or None if its schedule has no probes from nodes."""
+    kube = session.kube[cluster.name]
+    listed = kube.list("Pod", cluster.namespace, selector=COLLECTOR_SELECTOR)
+    pods = [pod for pod in listed if not pod["metadata"].get("deletionTimestamp")]
+    if not pods and kube.get(Ref("Deployment", COLLECTOR, cluster.namespace)) is None:
+        return None
+    hint = f"look for the cause: {kubectl(cluster.context, cluster.namespace)} describe pods -l {COLLECTOR_SELECTOR}"
+    pod = next(filter(is_ready, pods), None)
+    if pod is None:
+        raise UnreachableError("the node collector is not ready", hint=hint, scope=cluster.name)
+    status, body = kube.pod_get(pod["metadata"]["name"], cluster.namespace, METRICS_PORT, "/results")
+    if status != HTTPStatus.OK:
+        raise UnreachableError(f"the node collector returned HTTP status {status}", hint=hint, scope=cluster.name)
+    try:
+        return replace(NodeResults.from_json(json.loads(body)), cluster=cluster.name)
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise UnreachableError("can't parse the response of the node collector", hint, scope=cluster.name) from error

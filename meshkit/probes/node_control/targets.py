@@ -1,0 +1,26 @@
+"""Create the templates for the probes of a cluster's nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from meshkit.probes import mechanisms
+from meshkit.probes.agent import responder
+from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.nodes import planning
+from meshkit.probes.probe import Probe
+from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
+
+Addresses = Mapping[str, Sequence[tuple[str, int]]]
+"""The hosts and ports at which nodes reach other clusters, by cluster."""
+
+
+def create_templates(spec: ProbeSpec, source: str, addresses: Addresses) -> list[Probe]:
+    """Return the templates of an entry for the nodes of the cluster ``source``."""
+    if spec.kind != LAYER_PROBES:
+        return [planning.create_template(spec, spec.name, mechanisms.get_target_class(spec.kind)(**spec.target))]
+    others = [name for name in addresses if name != source and name in (spec.destinations or addresses)]
+    return [
+        *planning.create_own_templates(spec, responder.PORT),
+        *(planning.create_template(spec, name, TcpTarget(*address)) for name in others for address in addresses[name]),
+    ]

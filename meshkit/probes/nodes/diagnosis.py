@@ -1,0 +1,224 @@
+"""Turn the results of a cluster's nodes into a few faults."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from meshkit.probes.expect import REFUSED
+from meshkit.probes.nodes import groups, suspects
+from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.inventory import NODE, ZONE, Node
+from meshkit.probes.nodes.results import DNS, PEERS, NodeResults
+from meshkit.probes.nodes.suspects import BOTH, CLUSTER, IN, OUT, REST, Match, Path, Suspect
+
+WIDESPREAD = 0.5
+"""The share of failing nodes from which the fault is more likely at the target."""
+
+
+def find_faults(results: NodeResults) -> list[Fault]:
+    """Return the faults of one cluster. Failures at a target that should refuse probes are no faults."""
+    paths = defaultdict(list)
+    for summary in results.list_current():
+        series = summary.series
+        lost = summary.failed + summary.resent
+        path = Path(series.source, series.service, summary.sent, lost, summary.failed, summary.main_reason)
+        paths[series.destination].append(path)
+    nodes = {node.name: node for node in results.nodes}
+    faults: list[Fault] = []
+    for target, found in paths.items():
+        if REFUSED not in results.expected.get(target, ()):
+            ends = {name: nodes[name] for path in found for name in (path.source, path.peer) if name}
+            faults += _Target(results.cluster, target, ends, results.by).find_faults(found)
+    return add_causes(_merge_targets(faults))
+
+
+def add_causes(faults: Sequence[Fault]) -> list[Fault]:
+    """Name the faults from which others may result, such as the broken node of a DNS server or of a gateway."""
+    found = []
+    for fault in faults:
+        causes = [other.culprit for other in faults if _can_cause(other, fault)]
+        found.append(replace(fault, causes=tuple(dict.fromkeys(causes))))
+    return sorted(found, key=lambda fault: (bool(fault.causes), not fault.is_down, fault.cluster, fault.nodes))
+
+
+def _can_cause(cause: Fault, fault: Fault) -> bool:
+    if _is_between_nodes(fault):
+        return False
+    share = len(fault.nodes) / fault.tested
+    is_widespread = share >= WIDESPREAD
+    if cause.cluster == fault.cluster:  # DNS servers run on other nodes
+        is_involved = is_widespread or set(fault.nodes) <= {*cause.nodes, *cause.peers}
+        return fault.targets == (DNS,) and _is_between_nodes(cause) and is_involved
+    if not is_widespread or cause.cluster not in fault.targets or len(cause.nodes) == cause.tested:
+        return False
+    return _is_between_nodes(cause) or (fault.cluster in cause.targets and len(cause.nodes) / cause.tested < share)
+
+
+def _is_between_nodes(fault: Fault) -> bool:
+    return PEERS in fault.targets or bool(fault.peers)
+
+
+def _merge_targets(faults: Sequence[Fault]) -> list[Fault]:
+    """Merge the faults of the same nodes at different targets."""
+    merged: dict[Any, Fault] = {}
+    for place, fault in enumerate(faults):
+        is_separate = bool(fault.peers) or fault.direction == IN or len(fault.nodes) == fault.tested
+        key = place if is_separate else (fault.scope, fault.name, fault.nodes, fault.is_down)
+        if first := merged.get(key):
+            merged[key] = replace(
+                first,
+                targets=(*first.targets, *fault.targets),
+                sent=first.sent + fault.sent,
+                lost=first.lost + fault.lost,
+                healthy=min(first.healthy, fault.healthy),
+                alternatives=tuple(each for each in first.alternatives if each in fault.alternatives),
+            )
+        else:
+            merged[key] = fault
+    return list(merged.values())
+
+
+@dataclass(frozen=True)
+class _Target:
+    """A target with the nodes at the ends of its paths."""
+
+    cluster: str
+    name: str
+    nodes: Mapping[str, Node]
+    by: str
+
+    def find_faults(self, paths: Sequence[Path]) -> list[Fault]:
+        matches = suspects.find_matches(paths, self.nodes)
+        of_nodes = [match for match in matches if not match.suspect.other and match.suspect.scope != CLUSTER]
+        accused = {name for match in of_nodes for name in self._list_accused(match)}
+        # A broken node also accounts for its remaining paths.
+        of_paths = [m for m in matches if m.suspect.other and not all(accused & {*path[:2]} for path in m.paths)]
+        general = [match for match in matches if match.suspect.scope == CLUSTER]
+        working = set(paths) - {path for match in matches for path in match.paths}
+        healthy = len({name for path in working for name in path[:2] if name} - accused)
+        whole = Suspect(CLUSTER, self.cluster)
+        return [
+            *(replace(fault, healthy=healthy) for fault in self._group_nodes(of_nodes)),
+            *self._group_paths(of_paths),
+            *(self._create_fault(whole, self.nodes.keys() - accused, match.paths) for match in general),
+        ]
+
+    def _group_nodes(self, matches: Sequence[Match]) -> Iterator[Fault]:
+        """Yield one fault for nodes that fail in the same way and have something in common."""
+        kinds = defaultdict(list)
+        for match in matches:
+            kinds[_is_down(match.paths), IN if match.suspect.direction == IN else BOTH].append(match)
+        for (_, direction), same in kinds.items():
+            accused = [(match, self._list_accused(match)) for match in same]
+            failing = {name for _, names in accused for name in names}
+            for found in groups.explain(failing, self.nodes.values(), self.by):
+                own = [match for match, names in accused if names & found.nodes]
+                paths = [path for match in own for path in match.paths if found.nodes & {*path[:2]}]
+                if found.group:
+                    suspect = Suspect(found.group.scope, found.group.name, direction=direction)
+                else:
+                    suspect = Suspect(NODE, min(found.nodes) if len(found.nodes) == 1 else "", direction=direction)
+                others = self._describe_alternatives(own[0]) if len(own) == 1 else []
+                if found.group and len(found.group.members) == 1:
+                    others += found.nodes
+                yield replace(
+                    self._create_fault(suspect, found.nodes, paths),
+                    group_size=len(found.group.members) if found.group else 0,
+                    alternatives=(*map(str, found.alternatives), *others),
+                )
+
+    def _group_paths(self, matches: Sequence[Match]) -> Iterator[Fault]:
+        """Yield one fault for the paths that have one end in common."""
+        left = [self._prefer_zones(match) for match in matches]
+        while left:
+            hub, _ = Counter(key for match in left for key in _list_ends(match)).most_common(1)[0]
+            own = [match for match in left if hub in _list_ends(match)]
+            left = [match for match in left if hub not in _list_ends(match)]
+            suspect = hub[0]
+            far = [m.suspect.other if m.suspect.name == suspect.name else m.suspect.name for m in own]
+            near = self._list_members(suspect.scope, suspect.name)
+            paths = [path for match in own for path in match.paths]
+            yield replace(
+                self._create_fault(suspect, near, paths),
+                targets=tuple(_describe_end(suspect.scope, name) for name in far),
+                peers=tuple(sorted({name for path in paths for name in path[:2]} - near)),
+                alternatives=tuple(self._describe_alternatives(own[0])) if len(own) == 1 else (),
+            )
+
+    def _prefer_zones(self, match: Match) -> Match:
+        """Name the path between two zones instead of that between their only nodes, if the user asked for zones."""
+        zones = [each for each in match.alternatives if each.scope == ZONE and each.other not in ("", REST)]
+        if self.by != ZONE or match.suspect.scope == ZONE or not zones:
+            return match
+        return replace(match, suspect=zones[0], alternatives=[match.suspect, *match.alternatives])
+
+    def _create_fault(self, suspect: Suspect, nodes: Collection[str], paths: Sequence[Path]) -> Fault:
+        reasons = Counter(path.reason for path in paths if path.reason)
+        failed = sum(path.failed for path in paths)
+        lost = sum(path.lost for path in paths)
+        return Fault(
+            cluster=self.cluster,
+            scope=suspect.scope,
+            name=suspect.name,
+            nodes=tuple(sorted(nodes)),
+            targets=(self.name,),
+            sent=sum(path.sent for path in paths),
+            lost=lost,
+            is_down=_is_down(paths),
+            reason=reasons.most_common(1)[0][0] if 2 * failed > lost else "",
+            direction=suspect.direction,
+            tested=len(self.nodes),
+        )
+
+    def _describe_alternatives(self, match: Match) -> list[str]:
+        """Describe the other suspects, except for those that are only other names of the same nodes."""
+        seen = {self._identify(match.suspect)}
+        texts = []
+        for suspect in match.alternatives:
+            if (key := self._identify(suspect)) not in seen:
+                seen.add(key)
+                texts.append(_describe_suspect(suspect))
+        return texts
+
+    def _identify(self, suspect: Suspect) -> object:
+        if suspect.other in ("", REST):
+            return self._list_members(suspect.scope, suspect.name)
+        return suspect.scope, frozenset({suspect.name, suspect.other})
+
+    def _list_accused(self, match: Match) -> frozenset[str]:
+        ends = {name for path in match.paths for name in path[:2]}
+        return self._list_members(match.suspect.scope, match.suspect.name) & ends
+
+    def _list_members(self, scope: str, name: str) -> frozenset[str]:
+        if scope == NODE:
+            return frozenset({name})
+        return frozenset(key for key, node in self.nodes.items() if scope == CLUSTER or getattr(node, scope) == name)
+
+
+def _is_down(paths: Sequence[Path]) -> bool:
+    return all(path.failed == path.sent for path in paths)
+
+
+def _list_ends(match: Match) -> list[tuple[Suspect, bool]]:
+    """Return each end of a path with the direction in which it fails, and whether the path is down."""
+    scope, name, other, direction = match.suspect
+    ends = [Suspect(scope, name, direction=direction)]
+    if other != REST:
+        ends.append(Suspect(scope, other, direction=IN if direction == OUT else BOTH))
+    return [(end, _is_down(match.paths)) for end in ends]
+
+
+def _describe_end(scope: str, name: str) -> str:
+    return f"other {groups.NOUNS[scope]}s" if name == REST else groups.describe(scope, name)
+
+
+def _describe_suspect(suspect: Suspect) -> str:
+    if suspect.scope == CLUSTER:
+        return "the whole cluster"
+    name = groups.describe(suspect.scope, suspect.name)
+    if suspect.other in ("", REST):
+        return name
+    return f"the path between {name} and {groups.describe(suspect.scope, suspect.other)}"

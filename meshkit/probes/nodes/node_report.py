@@ -1,0 +1,140 @@
+"""Collect the faults, figures and verdicts of probes from every node for renderers."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from meshkit.probes import expect
+from meshkit.probes.nodes import diagnosis, groups
+from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.inventory import LOST, NODE, ZONE, Node
+from meshkit.probes.nodes.results import PEERS, NodeResults
+from meshkit.probes.summary import Summary
+
+NO_ZONE = "(none)"
+
+
+@dataclass(frozen=True)
+class NodeVerdict:
+    """Whether the probes of a row meet an expectation, and the observed value."""
+
+    condition: str
+    is_met: bool
+    observed: str
+
+
+@dataclass(frozen=True)
+class NodeRow:
+    """The figures of the probes from the node or zone ``name`` to a target."""
+
+    cluster: str
+    name: str
+    target: str
+    sent: int
+    failed: int
+    loss: float
+    median_s: float | None
+    p99_s: float | None
+    verdicts: tuple[NodeVerdict, ...] = ()
+
+
+@dataclass(frozen=True)
+class NodeReport:
+    """Results of probes from every node. ``nodes`` and ``missing`` have the nodes or the error of each cluster.
+
+    ``by`` is ``node`` or ``zone``, and selects the rows. ``began`` and ``ended`` are Unix seconds.
+    """
+
+    by: str
+    nodes: Mapping[str, tuple[Node, ...]]
+    faults: tuple[Fault, ...] = ()
+    rows: tuple[NodeRow, ...] = ()
+    missing: Mapping[str, str] = field(default_factory=dict)
+    notes: tuple[str, ...] = ()
+    federation: str = ""
+    began: float = 0.0
+    ended: float = 0.0
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all clusters have results, and no node is untested for a reason that can hide a fault."""
+        for nodes in self.nodes.values():
+            if all(node.untested for node in nodes) or any(node.untested in LOST for node in nodes):
+                return False
+        return not self.missing
+
+    @property
+    def has_failures(self) -> bool:
+        """Whether an expectation isn't met, or a target without expectations has a fault."""
+        is_met = all(verdict.is_met for row in self.rows for verdict in row.verdicts)
+        return not is_met or bool(self.list_unexpected_faults())
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the results are complete and have no failures."""
+        return self.is_complete and not self.has_failures
+
+    def list_unexpected_faults(self) -> list[Fault]:
+        """Return the faults at targets without expectations. At other targets, the expectations decide."""
+        judged = {(row.cluster, row.target) for row in self.rows if row.verdicts}
+        judged |= {(cluster, PEERS) for cluster, target in judged if target.startswith(f"{ZONE} ")}
+        return [
+            fault
+            for fault in self.faults
+            if any((fault.cluster, target) not in judged for target in ((PEERS,) if fault.peers else fault.targets))
+        ]
+
+
+def create_report(results: Sequence[NodeResults], by: str = NODE, conditions: Sequence[str] = ()) -> NodeReport:
+    """Evaluate the results of clusters. ``conditions`` apply in addition to the results' own expectations."""
+    faults: list[Fault] = []
+    rows: list[NodeRow] = []
+    for given in results:
+        part = replace(given, by=by)
+        found = diagnosis.find_faults(part)
+        faults += found
+        rows += list_rows(part, found, conditions)
+    nodes = {part.cluster: tuple(part.nodes) for part in results}
+    return NodeReport(by, nodes, tuple(diagnosis.add_causes(faults)), tuple(rows))
+
+
+def list_rows(results: NodeResults, faults: Sequence[Fault], conditions: Sequence[str] = ()) -> Iterator[NodeRow]:
+    """Yield the figures of each node or zone for each target."""
+    for (name, label, target), summaries in _group_summaries(results, faults).items():
+        merged = Summary(summaries[0].series, summaries[0].begin, 0.0)
+        for summary in summaries:
+            merged.merge(summary)
+        texts = (*results.expected.get(target, ()), *conditions)
+        verdicts = expect.evaluate(merged, [condition for text in texts for condition in expect.parse(text)])
+        yield NodeRow(
+            cluster=results.cluster,
+            name=name,
+            target=label,
+            sent=merged.sent,
+            failed=merged.failed,
+            loss=merged.loss or 0.0,
+            median_s=merged.median_s,
+            p99_s=merged.latency.quantile(0.99),
+            verdicts=tuple(NodeVerdict(each.condition, each.is_met, each.observed) for each in verdicts),
+        )
+
+
+def _group_summaries(results: NodeResults, faults: Sequence[Fault]) -> dict[tuple[str, str, str], list[Summary]]:
+    """Return the summaries by row, column and target.
+
+    A healthy node's probes to a broken node count for the broken one, which would otherwise spoil its peers' rows.
+    """
+    zones = {node.name: node.zone or NO_ZONE for node in results.nodes}
+    broken = {name for fault in faults if PEERS in fault.targets for name in fault.nodes}
+    found = defaultdict(list)
+    for summary in results.list_current():
+        source = summary.series.source
+        target = summary.series.destination
+        peer = summary.series.service
+        if results.by == ZONE:
+            found[zones[source], groups.describe(ZONE, zones[peer]) if peer else target, target].append(summary)
+        else:
+            found[peer if peer in broken and source not in broken else source, target, target].append(summary)
+    return found

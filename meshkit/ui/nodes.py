@@ -1,0 +1,70 @@
+"""Read the zones and nodes of a cluster for the page, and list their faults as problems."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+
+from meshkit.fleet.cluster import Cluster
+from meshkit.fleet.session import AnySession
+from meshkit.probes.node_control import node_schedules, selection
+from meshkit.probes.nodes import diagnosis, node_report
+from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.inventory import NODE, NOT_READY, SILENT
+from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.report.probes.nodes import describe_untested
+from meshkit.ui import world
+from meshkit.ui.problem import Problem, Severity
+
+READ_PER_S = 20.0
+"""Nodes whose results the page reads per second, on average."""
+
+
+class NodeReader:
+    """Reads a cluster's collector. Without one, it lists only the nodes, at most once in ``list_s`` seconds."""
+
+    def __init__(self, session: AnySession, cluster: Cluster, now: Callable[[], float], list_s: float) -> None:
+        self._session = session
+        self._cluster = cluster
+        self._now = now
+        self._list_s = list_s
+        self._last = NodeReport(NODE, {})
+        self._due = -math.inf
+
+    def read(self) -> NodeReport:
+        """Return a report with this cluster only."""
+        if self._now() >= self._due:
+            if results := node_schedules.read_results(self._session, self._cluster):
+                self._last = node_report.create_report([results], results.by)
+                self._due = self._now() + len(results.nodes) / READ_PER_S
+            else:
+                nodes = selection.read_nodes(self._session, self._cluster)
+                self._last = NodeReport(NODE, {self._cluster.name: tuple(nodes)})
+                self._due = self._now() + self._list_s
+        return self._last
+
+
+def get_report(clusters: Mapping[str, world.Cluster], name: str) -> NodeReport | None:
+    """Return a cluster's report, in which faults name their possible causes in other clusters."""
+    own = clusters[name].nodes.value
+    return replace(own, faults=tuple(diagnosis.add_causes(_list_faults(clusters)))) if own else None
+
+
+def find_problems(clusters: Mapping[str, world.Cluster]) -> Iterator[Problem]:
+    """Yield the faults that don't result from others, and the nodes whose agents have stopped reporting."""
+    for fault in diagnosis.add_causes(_list_faults(clusters)):
+        if not fault.causes:
+            severity: Severity = "error" if fault.is_down else "warning"
+            yield Problem(severity, fault.cluster, fault.text, link=f"/cluster/{fault.cluster}")
+    for name, cluster in clusters.items():
+        report = cluster.nodes.value
+        if report and report.rows and not cluster.nodes.error:
+            lost = [node for node in report.nodes[name] if node.untested in (NOT_READY, SILENT)]
+            for _, text in describe_untested(lost):
+                yield Problem("warning", name, text, link=f"/cluster/{name}")
+
+
+def _list_faults(clusters: Mapping[str, world.Cluster]) -> list[Fault]:
+    parts = (cluster.nodes for cluster in clusters.values())
+    return [fault for part in parts if part.value and not part.error for fault in part.value.faults]

@@ -1,0 +1,110 @@
+"""Test how a run starts and reads the agents of many nodes, of which some fail."""
+
+from __future__ import annotations
+
+import json
+import threading
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+from bench.simulated_nodes import create_nodes
+
+from fakes.clock import FakeClock
+from fakes.kube import FakeCluster
+from meshkit.backends.base.kube import Ref, Reply
+from meshkit.errors import ForbiddenError, UnreachableError
+from meshkit.events import ignore
+from meshkit.fleet.cluster import PlainCluster
+from meshkit.fleet.concurrent_calls import MAX_CALLS
+from meshkit.fleet.session import Session
+from meshkit.probes.node_control import selection, targets
+from meshkit.probes.node_control.measurement import Measurement
+from meshkit.probes.node_control.node_agents import NodeAgents
+from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.specs.request import parse_pace
+
+AKS = PlainCluster("aks", "aks")
+READY = [{"type": "Ready", "status": "True"}]
+
+
+def create_session(kube, clock):
+    return Session(clusters=(AKS,), kube={"aks": kube}, helm=None, clock=clock, observe=ignore, timeout_s=300)
+
+
+@pytest.fixture
+def session():
+    """Return a cluster whose pods start at once, except on the node slow. A quota refuses the pod of the node late."""
+    clock = FakeClock()
+    kube = FakeCluster("aks", clock)
+    kube.remove(Ref("Node", "aks-node"))
+    for name in ("first", "late", "leaving", "slow"):
+        kube.put({"kind": "Node", "metadata": {"name": name}, "status": {"conditions": READY}})
+
+    def admit(new, _old):
+        if new["kind"] == "Pod" and new["spec"]["nodeName"] == "late":
+            raise ForbiddenError("exceeded quota")
+
+    def start_pods():
+        for pod in kube.every("Pod"):
+            if (node := pod["spec"]["nodeName"]) != "slow":
+                kube.put(pod | {"status": {"conditions": READY, "podIP": f"10.0.0.{len(node)}"}})
+
+    kube.admission = admit
+    kube.controllers.append(start_pods)
+    return create_session(kube, clock)
+
+
+def test_failing_nodes_do_not_stop_the_others(session):
+    kube = session.kube["aks"]
+    with NodeAgents(session, "", {}) as agents:
+        started, errors = agents.start_all({"aks": selection.read_nodes(session, AKS)})
+        assert not errors
+        kube.remove(Ref("Pod", started["aks"][2].pod, "default"))
+        ended = agents.mark_stopped(AKS, started["aks"])
+    assert [node.untested for node in started["aks"]] == ["", "refused", "", "starting"]
+    assert [node.untested for node in ended] == ["", "refused", "stopped", "starting"]
+    assert not kube.every("Job")
+
+
+def test_cluster_that_refuses_all_pods_is_an_error(session):
+    with NodeAgents(session, "", {}) as agents:
+        started, errors = agents.start_all({"aks": selection.read_nodes(session, AKS)[1:2]})
+    assert (started, errors["aks"].text) == ({}, "exceeded quota")
+
+
+def test_selected_node_gets_references_from_all_zones():
+    nodes = create_nodes(100)
+    chosen = selection.add_references(selection.require_named("aks-50", {"aks": nodes})["aks"], nodes)
+    assert (len(chosen), nodes[50] in chosen, {node.zone for node in chosen}) == (7, True, set("abc"))
+
+
+def test_each_node_needs_two_requests_of_which_few_are_open():
+    nodes = [replace(node, pod=node.name) for node in create_nodes(300)]
+    series = {}
+    reads = []
+    threads = []
+    before = threading.active_count()
+
+    def send(pod, _namespace, _port, payload, _timeout_s):
+        threads.append(threading.active_count() - before)
+        if pod == "aks-7":
+            raise UnreachableError("the kubelet is unreachable")
+        assert pod not in series
+        series[pod] = [probe["series"] for probe in json.loads(payload.partition(b"\r\n\r\n")[2])["probes"]]
+        return Reply(b"HTTP/1.0 200 OK\r\n\r\n", ended=False, took_s=0.0)
+
+    def get(pod, *_):
+        reads.append(pod)
+        summaries = [{"series": each, "reasons": {"ok": 5}} for each in series[pod] if pod != "aks-8"]
+        return 200, json.dumps({"done": True, "summaries": summaries})
+
+    session = create_session(SimpleNamespace(loopback_send=send, pod_get=get), FakeClock())
+    templates = {"aks": targets.create_templates(ProbeSpec("layers"), "aks", {})}
+    (results,) = Measurement(session, {"aks": nodes}, templates, parse_pace(from_nodes=True)).run()
+    assert {node.name: node.why_untested for node in results.nodes if node.untested} == {
+        "aks-7": "the agent returned no results: the kubelet is unreachable",
+        "aks-8": "the agent returned no results: the agent has restarted",
+    }
+    assert sorted(reads) == sorted(series)
+    assert max(threads) <= 2 * MAX_CALLS  # a call's thread ends shortly after the call
