@@ -12,6 +12,9 @@ CODES = frozenset({"wan_member_failed", "servers_apart"})
 ALLOW_GATEWAYS = (
     "allow connections between all datacenters and the mesh gateways. Show the gateways' addresses with: meshkit status"
 )
+AFTER_NODE_LOSS = (
+    "wait 2 minutes until Consul has replaced its connections through the lost node, then run: meshkit check"
+)
 
 
 def _list_members(state: FederationState) -> set[str]:
@@ -35,7 +38,8 @@ def _find_failed_members(state: FederationState) -> Iterator[Violation]:
                 yield Violation(dc.name, f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}")
             for name, status in dc.consul.wan.items():
                 if name in expected and status != "alive":
-                    yield Violation(dc.name, f"{dc.name} marks {name} as {status}")
+                    hint = _create_hint(state, dc.name, name.rpartition(".")[2])
+                    yield Violation(dc.name, f"{dc.name} marks {name} as {status}", hint=hint)
 
 
 def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
@@ -59,8 +63,14 @@ def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_broken_links(state: FederationState) -> Iterator[Violation]:
-    broken = (link for link in state.links if not link.healthy)
-    return (Violation(link.source, f"{link.source} to {link.target}: {link.reason}") for link in broken)
+    for link in (each for each in state.links if not each.healthy):
+        text = f"{link.source} to {link.target}: {link.reason}"
+        yield Violation(link.source, text, hint=_create_hint(state, link.source, link.target))
+
+
+def _create_hint(state: FederationState, *datacenters: str) -> str:
+    """Return the hint for datacenters that have lost a node, or an empty string."""
+    return AFTER_NODE_LOSS if any(dc.lost_nodes for dc in state.datacenters if dc.name in datacenters) else ""
 
 
 def _find_missing_services(state: FederationState) -> Iterator[Violation]:
@@ -68,7 +78,7 @@ def _find_missing_services(state: FederationState) -> Iterator[Violation]:
         for other, services in dc.consul.catalogs.items() if dc.consul else ():
             if probe_service(other) not in services:
                 text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
-                yield Violation(other, text)
+                yield Violation(other, text, hint=_create_hint(state, dc.name, other))
 
 
 ADDRESSES = Check(

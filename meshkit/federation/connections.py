@@ -24,11 +24,9 @@ from meshkit.federation.pod_rules import is_mesh_pod
 from meshkit.federation.server_choice import Servers
 from meshkit.federation.state.state_directory import State
 from meshkit.fleet import clients
-from meshkit.fleet.deletion_guard import GuardedKubes, unwrap
-from meshkit.fleet.lazy_values import LazyMapping, Once
+from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.lost_pods import NodeStates
 from meshkit.kubernetes import get_value
-from meshkit.model.deletions import Approvals
 from meshkit.model.federation import Datacenter, Federation
 
 
@@ -64,9 +62,7 @@ class _ConsulConnections:
         self._state = state
         self._clock = SystemClock()
         self._nodes = NodeStates(self._clock, is_mesh_pod)
-        self._kube = GuardedKubes(
-            LazyMapping(kube, lambda name: self._nodes.wrap(name, unwrap(kube[name]))), Approvals()
-        )
+        self._kube = clients.watch_nodes(kube, self._nodes)
         self._stack = stack
         self._read_remote = Once(lambda: consul_access.read_credentials(state, federation, kube))
         self._open = Once(lambda name, _: self.open(name))

@@ -216,4 +216,7 @@ def find_link_problem(source: DatacenterState, target: DatacenterState) -> str:
             return f"{server.name} is marked as {status}" if status else f"{server.name} is not in the WAN pool"
     if target.name not in source.consul.catalogs and target.consul and source.name in target.consul.unavailable:
         return "queries in the opposite direction fail"  # a datacenter queries only its neighbor
-    return source.consul.unavailable.get(target.name, "")
+    error = source.consul.unavailable.get(target.name, "")
+    if error and (lost := (*source.lost_nodes, *target.lost_nodes)):
+        return f"queries fail while {lost[0]} doesn't respond"
+    return error

@@ -17,8 +17,9 @@ from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Observer
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.deletion_guard import GuardedHelms, guard_kube
+from meshkit.fleet.deletion_guard import GuardedHelms, GuardedKubes, guard_kube, unwrap
 from meshkit.fleet.lazy_values import LazyMapping, Once
+from meshkit.fleet.lost_pods import NodeStates
 from meshkit.fleet.session import C, Session
 from meshkit.model.deletions import Approvals
 from meshkit.runtime import invocation
@@ -67,6 +68,11 @@ def open_on_use(clusters: Sequence[Cluster]) -> Mapping[str, Kube]:
 def open_unasked(context: str) -> Kube:
     """Return a Kubernetes client that never starts an interactive login."""
     return _open_cluster(context, person=False)
+
+
+def watch_nodes(kube: Mapping[str, Kube], nodes: NodeStates) -> Mapping[str, Kube]:
+    """Return Kubernetes clients that report the pods on lost nodes as not ready."""
+    return GuardedKubes(LazyMapping(kube, lambda name: nodes.wrap(name, unwrap(kube[name]))), Approvals())
 
 
 def open_helms(clusters: Sequence[Cluster]) -> Callable[[str], Helm]:

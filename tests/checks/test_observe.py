@@ -18,6 +18,7 @@ from meshkit.federation import runner
 from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import find_link_problem, observe
 from meshkit.model.federation import Datacenter, FederationState, ServerState
+from meshkit.model.nodes import LostNode
 
 CALLS = 32
 """Number of calls to one cluster, including the calls that find drift."""
@@ -42,6 +43,23 @@ def test_observe_returns_state_of_healthy_federation(mesh: FakeFederation) -> No
         ("aks", "eks", True),
         ("eks", "aks", True),
     }
+
+
+def test_link_names_lost_node_if_queries_fail(healthy: FederationState) -> None:
+    aks, eks = healthy.datacenters
+    assert aks.consul
+    source = replace(aks, consul=replace(aks.consul, unavailable={"eks": "timed out"}))
+    target = replace(eks, lost_nodes=(LostNode("eks-2", "b"),))
+
+    assert find_link_problem(source, target) == "queries fail while node eks-2 in zone b doesn't respond"
+
+
+def test_link_ignores_failed_server_on_lost_node_unless_it_is_the_only_one(healthy: FederationState) -> None:
+    aks, eks = healthy.datacenters
+    lost = ServerState("consul-server-1", "10.42.0.8", healthy=False, is_lost=True)
+
+    assert find_link_problem(aks, replace(eks, servers=(*eks.servers, lost))) == ""
+    assert find_link_problem(aks, replace(eks, servers=(lost,))) == "consul-server-1 is not in the WAN pool"
 
 
 def test_observe_reports_unreachable_cluster(mesh: FakeFederation) -> None:

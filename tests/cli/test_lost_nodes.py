@@ -149,7 +149,7 @@ def test_rotation_names_node_that_is_lost_meanwhile_and_finishes_after_return(wo
     assert result.code != 0
     assert LOST in result.err
     assert "start or replace the node, then run the command again" in result.err
-    assert get_restart(aks) is None
+    assert [get_restart(each) for each in world.clusters.values()] == [None, None]
     assert LOST in meshkit("rotate", secret, "--yes").err
     aks.nodes.start("one")
     settle(aks)

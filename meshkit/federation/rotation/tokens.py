@@ -13,6 +13,7 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.consul import acl
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
+from meshkit.federation import node_loss
 from meshkit.federation.backup.create import STEP as BACKUP
 from meshkit.federation.context import Context
 from meshkit.federation.install import server_reload, workloads
@@ -74,6 +75,11 @@ def _restart(context: Context) -> None:
         for workload in order:
             workloads.restart(context, TASK, dc, workload, reason)
 
+    # Stop before the first restart, because the other datacenters would be left in the middle of theirs.
+    _, errors = context.try_each(lambda dc: node_loss.require_servers(context, dc, "restart the Consul servers"))
+    for error in errors.values():
+        if isinstance(error, node_loss.NodeLostError):
+            raise error
     roll_out(context, restart, (context.federation.primary, *context.federation.secondaries), keep_going=True)
     if context.federation.official:
         _replace_agent_tokens(context)

@@ -285,6 +285,16 @@ def test_diagnose_finds_cause(case: Case) -> None:
     case.holds()
 
 
+@pytest.mark.parametrize(("is_reported", "code"), [(False, "node_lost"), (True, "packets_dropped")])
+def test_lost_node_explains_dropped_packets_until_kubernetes_notices(*, is_reported: bool, code: str) -> None:
+    (dropped, *_) = (case for case in BETWEEN if (case.code, case.hop) == ("packets_dropped", "source gateway"))
+    lost = (replace(LOST[0], is_reported=is_reported),)
+    found = diagnose(seen.with_source(dropped.change(healthy()), lost_nodes=lost, lost_gateways=1))
+
+    assert found.cause
+    assert found.cause.code == code
+
+
 def test_every_cause_has_a_case() -> None:
     notes = {cause.code for cause in MESH_CAUSES if cause.severity == "note"}
     assert {case.code for case in (*CASES, *BETWEEN, *OF_ENVOY)} | notes == {cause.code for cause in MESH_CAUSES}

@@ -9,8 +9,11 @@ from meshkit.trace.mesh.causes.gateways import list_gateways
 from meshkit.trace.mesh.evidence import Evidence, PathEnd
 
 NODE_LOST = "node_lost"
-FROM_LOST_GATEWAY = frozenset({"service_address_dead", "gateway_degraded", "gateway_pod_unreachable"})
-"""Causes whose fixes mislead while a Service still sends connections to a gateway on a lost node."""
+GATEWAY_HOPS: tuple[Hop, ...] = ("source gateway", "network", "destination gateway")
+LOST_PACKETS = frozenset(
+    {"service_address_dead", "gateway_pod_unreachable", "gateway_partly_reachable", "packets_dropped", "packet_loss"}
+)
+"""Causes that appear while Services and load balancers still send connections to pods on a lost node."""
 
 CAUSES = Causes[Evidence](CONTROL_PLANE)
 
@@ -55,7 +58,12 @@ def _locate(evidence: Evidence, side: PathEnd, sidecar: Hop) -> tuple[Hop, Sever
 
 
 def is_consequence(evidence: Evidence, finding: Finding) -> bool:
-    """Return whether a finding only repeats that a mesh gateway is on a lost node."""
-    return finding.code in FROM_LOST_GATEWAY and any(
-        side.datacenter == finding.datacenter and side.lost_gateways for side in evidence.sides
-    )
+    """Return whether a finding only follows from pods on a lost node, so that its fix would mislead."""
+    for side in evidence.sides:
+        if side.lost_gateways and (finding.code, finding.datacenter) == ("gateway_degraded", side.datacenter):
+            return True
+        is_unnoticed = any(not node.is_reported for node in side.lost_nodes)
+        is_hit = side.lost_gateways if finding.hop in GATEWAY_HOPS else side.lost_instances
+        if is_unnoticed and is_hit and finding.code in LOST_PACKETS:
+            return True
+    return False
