@@ -15,7 +15,7 @@ import pytest
 from fakes.local_pods import LocalPods
 from linux_only import needs_linux
 from meshkit.events import ignore
-from meshkit.probes.bandwidth import transfers
+from meshkit.probes.bandwidth import proxies, transfers
 from meshkit.probes.bandwidth.pod import receiver, sender, wire
 from meshkit.probes.bandwidth.proxies import Container, Proxy
 from meshkit.probes.bandwidth.results import MESH
@@ -101,7 +101,9 @@ def test_load_stops_at_its_time(path):
     assert test.evidence.sender_busy > 0
 
 
-def test_mesh_ignores_the_senders_counters_and_names_unreadable_proxies(path):
+def test_mesh_ignores_the_senders_counters_and_names_unreadable_proxies(path, monkeypatch):
+    monkeypatch.setattr(proxies, "SCRIPT", proxies.SCRIPT.replace("[0-9]*", "$$"))  # a container has few processes
+    monkeypatch.setattr(proxies, "TIMEOUT_S", WAIT_S)
     gateway = Proxy("the gateway", replace(path.sender, name="distroless"), is_exit=True)
     mesh = replace(path, route=MESH, proxies=(Proxy("the sidecar", path.sender), gateway))
 
