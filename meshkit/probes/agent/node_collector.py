@@ -101,7 +101,7 @@ class NodeCollector:
             reports = {self._names[uid]: report for uid, report in self._reports.items()}
             listed = self._nodes
         nodes = []
-        summaries = []
+        summaries: list[Summary] = []
         for node in listed:
             at, found = reports.get(node.name, (oldest, None))
             untested = node.untested or (SILENT if at < oldest else "" if found is not None else STARTING)

@@ -28,10 +28,11 @@ def find_faults(results: NodeResults) -> list[Fault]:
         paths[series.destination].append(path)
     nodes = {node.name: node for node in results.nodes}
     faults: list[Fault] = []
-    for target, found in paths.items():
+    for target, found in sorted(paths.items(), key=lambda item: item[0] != PEERS):
         if REFUSED not in results.expected.get(target, ()):
+            known = {name for fault in faults if PEERS in fault.targets for name in fault.nodes}
             ends = {name: nodes[name] for path in found for name in (path.source, path.peer) if name}
-            faults += _Target(results.cluster, target, ends, results.by).find_faults(found)
+            faults += _Target(results.cluster, target, ends, results.by).find_faults(found, known)
     return add_causes(_merge_targets(faults))
 
 
@@ -90,8 +91,10 @@ class _Target:
     nodes: Mapping[str, Node]
     by: str
 
-    def find_faults(self, paths: Sequence[Path]) -> list[Fault]:
-        matches = suspects.find_matches(paths, self.nodes)
+    def find_faults(self, paths: Sequence[Path], known: Collection[str]) -> list[Fault]:
+        """Return the faults of these paths. ``known`` are the nodes that already fail to reach their peers."""
+        found = suspects.find_matches(paths, self.nodes)
+        matches = [part for match in found for part in self._narrow(match, known)]
         of_nodes = [match for match in matches if not match.suspect.other and match.suspect.scope != CLUSTER]
         accused = {name for match in of_nodes for name in self._list_accused(match)}
         # A broken node also accounts for its remaining paths.
@@ -106,11 +109,24 @@ class _Target:
             *(self._create_fault(whole, self.nodes.keys() - accused, match.paths) for match in general),
         ]
 
+    def _narrow(self, match: Match, known: Collection[str]) -> list[Match]:
+        """Blame known culprits instead of the whole cluster, if the other nodes lose nothing notable.
+
+        In a large cluster, each node sends too few probes to a shared target to stand out there.
+        """
+        others = [path for path in match.paths if path.source not in known]
+        if match.suspect.scope != CLUSTER or len(others) in (0, len(match.paths)):
+            return [match]
+        if suspects.find_matches(others, self.nodes):
+            return [match]
+        own = [path for path in match.paths if path.source in known]
+        return [Match(Suspect(NODE, path.source), [path], is_down=suspects.is_down(own)) for path in own]
+
     def _group_nodes(self, matches: Sequence[Match]) -> Iterator[Fault]:
         """Yield one fault for nodes that fail in the same way and have something in common."""
         kinds = defaultdict(list)
         for match in matches:
-            kinds[_is_down(match.paths), IN if match.suspect.direction == IN else BOTH].append(match)
+            kinds[match.is_down, IN if match.suspect.direction == IN else BOTH].append(match)
         for (_, direction), same in kinds.items():
             accused = [(match, self._list_accused(match)) for match in same]
             failing = {name for _, names in accused for name in names}
@@ -167,7 +183,7 @@ class _Target:
             targets=(self.name,),
             sent=sum(path.sent for path in paths),
             lost=lost,
-            is_down=_is_down(paths),
+            is_down=suspects.is_down(paths),
             reason=reasons.most_common(1)[0][0] if 2 * failed > lost else "",
             direction=suspect.direction,
             tested=len(self.nodes),
@@ -198,17 +214,13 @@ class _Target:
         return frozenset(key for key, node in self.nodes.items() if scope == CLUSTER or getattr(node, scope) == name)
 
 
-def _is_down(paths: Sequence[Path]) -> bool:
-    return all(path.failed == path.sent for path in paths)
-
-
 def _list_ends(match: Match) -> list[tuple[Suspect, bool]]:
     """Return each end of a path with the direction in which it fails, and whether the path is down."""
     scope, name, other, direction = match.suspect
     ends = [Suspect(scope, name, direction=direction)]
     if other != REST:
         ends.append(Suspect(scope, other, direction=IN if direction == OUT else BOTH))
-    return [(end, _is_down(match.paths)) for end in ends]
+    return [(end, match.is_down) for end in ends]
 
 
 def _describe_end(scope: str, name: str) -> str:

@@ -72,6 +72,7 @@ class Match:
 
     suspect: Suspect
     paths: Sequence[Path]
+    is_down: bool
     alternatives: Sequence[Suspect] = ()
 
 
@@ -81,6 +82,11 @@ def find_matches(paths: Sequence[Path], nodes: Mapping[str, Node]) -> list[Match
         return []
     search = _Search(paths, _list_covers(paths, nodes))
     return [*search.cover_down(), *search.find_lossy(), *search.match_rest()]
+
+
+def is_down(paths: Sequence[Path]) -> bool:
+    """Return whether all probes of these paths failed."""
+    return all(path.failed == path.sent for path in paths)
 
 
 def get_divergence(rate: float, expected: float) -> float:
@@ -174,7 +180,8 @@ class _Search:
                 sent, lost = self._counts[suspect]
                 self._counts[suspect] = sent - path.sent, lost - path.lost
                 self._covers[suspect].remove(place)
-        return Match(best, [self._paths[place] for place in places], [each for each in fitting if each != best])
+        paths = [self._paths[place] for place in places]
+        return Match(best, paths, is_down(paths), [each for each in fitting if each != best])
 
     def _count(self, places: Iterable[int]) -> tuple[int, int]:
         """Return the numbers of sent and of lost probes."""

@@ -102,6 +102,13 @@ def test_lossy_nodes_do_not_accuse_the_rest_of_their_zone():
     assert (set(fault.nodes), fault.name, fault.group_size) == (broken, "b", 17)
 
 
+def test_known_culprits_also_account_for_loss_at_shared_targets():
+    nodes = create_nodes(150)
+    broken = {node.name for node in nodes if int(node.name[4:]) % 11 < 3}
+    results = Network(nodes, lambda here, there: 0.2 * bool(broken & ends(here, there))).measure(5.0)
+    assert {name for fault in diagnosis.find_faults(results) for name in fault.nodes} == broken
+
+
 def test_dead_node_does_not_hide_a_lossy_one():
     def get_loss(here, there):
         return max(break_node("aks-1", 1.0)(here, there), break_node("aks-2", 0.1)(here, there))
