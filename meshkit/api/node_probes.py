@@ -130,7 +130,7 @@ def _read_collectors(
     results = [each for each in found.values() if each]
     if not results:
         session.raise_errors(failed, len(found) + len(failed))
-        hint = f"create a schedule: meshkit probe schedule --by {by} {options}".rstrip()
+        hint = f"create a schedule: meshkit probe schedule --by node {options}".rstrip()
         raise MeshkitError("found no scheduled probes from nodes", hint=hint)
     now = time.time()
     return replace(

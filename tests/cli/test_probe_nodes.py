@@ -67,7 +67,7 @@ def test_many_pods_need_a_confirmation(meshkit, world):
 
 
 def test_results_without_a_schedule_show_how_to_create_one(meshkit):
-    assert "meshkit probe schedule --by zone" in meshkit("probe", "results", "--by", "zone", *BOTH.split()).err
+    assert "meshkit probe schedule --by node" in meshkit("probe", "results", "--by", "zone", *BOTH.split()).err
 
 
 def test_one_cluster_is_enough_for_a_schedule(meshkit):

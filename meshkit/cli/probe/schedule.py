@@ -113,7 +113,7 @@ def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptio
         number = len(result.changes)
         names = result.datacenters
     what = f"{'1 entry' if number == 1 else f'{number} entries'} in {', '.join(names)}"
-    command = f"meshkit probe results --by {by}" if by else "meshkit probe results"
+    command = "meshkit probe results --by node" if by else "meshkit probe results"
     done = f"scheduled {what}; to see the results, {_suggest(command, choice)}"
     typer.echo(f"would schedule {what}" if options.dry_run else done)
 

@@ -166,7 +166,7 @@ def _row_as_json(row: NodeRow) -> dict[str, Any]:
 
 def as_junit(report: NodeReport) -> str:
     """Return a test suite for each cluster, with a case for each node and each expectation."""
-    return write_junit(f"meshkit probe by {report.by}", _list_cases(report), format_time(report.began))
+    return write_junit(f"probes by {report.by}", _list_cases(report), format_time(report.began))
 
 
 def _list_cases(report: NodeReport) -> Iterator[Case]:
