@@ -107,6 +107,8 @@ class Zones(Mesh):
 @pytest.fixture(scope="module")
 def mesh(zoned):
     made = Zones(zoned)
+    # Servers answer queries about gossip keys only over UDP, which the lab's firewall drops.
+    made.meshkit("lab", "up", made.near, "--open-port", "8301/udp", "--open-port", "8302/udp")
     made.federate()
     for name in made.names:
         namespaces = [

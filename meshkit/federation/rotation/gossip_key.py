@@ -40,7 +40,10 @@ def _reach(stage: Stage) -> Callable[[Context], None]:
         secrets = read_secrets(context)
         key = secrets.upcoming.get(GOSSIP, secrets.gossip).reveal()
         pending = partial(_advance, context, key, stage)
-        hint = "run meshkit check to find servers that don't respond, then run the command again"
+        hint = (
+            "run meshkit check to find servers that don't respond, then run the command again. "
+            "A datacenter's servers must reach each other on the UDP ports 8301 and 8302"
+        )
         context.wait(TASK, context.federation.name, pending, timeout_s=min(context.timeout_s, TIMEOUT_S), hint=hint)
 
     return act
