@@ -87,7 +87,7 @@ def test_command_parses(arguments: tuple[str, ...]) -> None:
     [
         pytest.param(("federat", "aks", "eks"), id="unknown command"),
         pytest.param(("federate", "aks", "--server", "3"), id="unknown option"),
-        pytest.param(("lab", "cut", "aks"), id="missing argument"),
+        pytest.param(("lab", "cut"), id="missing argument"),
         pytest.param(("check", "--output", "yaml"), id="unknown choice"),
     ],
 )

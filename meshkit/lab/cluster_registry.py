@@ -85,8 +85,7 @@ def _resize(cluster: Cluster, node_count: int) -> Cluster:
         raise UsageError(
             f"can't change the number of nodes from {cluster.node_count} to {node_count}: "
             "the lab only adds nodes, and only to clusters that have several",
-            hint="delete the cluster with its data, and start a new one: "
-            f"meshkit lab down {cluster.name} && meshkit lab up {cluster.name} --nodes {node_count}",
+            hint=f"delete the cluster with its data, then run the command again: meshkit lab down {cluster.name}",
             scope=cluster.name,
         )
     return replace(cluster, node_count=node_count)

@@ -36,7 +36,7 @@ BATCH = 64
 """Maximum number of packets to read from one device before reading from the next device."""
 
 IDLE_S = 60.0
-PRIORITY = -15
+PRIORITY = -20
 
 
 class Forwarder:
@@ -239,6 +239,9 @@ def main(folder: Path) -> None:
             # With batch scheduling or normal priority, packets arrive late on a busy machine.
             os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
             os.setpriority(os.PRIO_PROCESS, 0, PRIORITY)
+        with contextlib.suppress(OSError):
+            # Where Linux groups processes by session, only the group's priority counts against the pods.
+            Path("/proc/self/autogroup").write_text(str(PRIORITY), encoding="ascii")
         path = folder / "control.sock"
         path.unlink(missing_ok=True)
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from meshkit.config import duration
-from meshkit.config.rates import format_rate, parse_rate
 from meshkit.errors import UsageError
+from meshkit.model.rates import format_rate, parse_rate
 from meshkit.probes.bandwidth.results import Measurement, Verdict
 from meshkit.probes.expect import OPERATORS
 

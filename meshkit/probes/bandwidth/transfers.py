@@ -10,9 +10,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.config.rates import format_rate
 from meshkit.errors import MeshkitError
 from meshkit.events import Finished, Observer, Started
+from meshkit.model.rates import format_rate
 from meshkit.pods.program import Program
 from meshkit.probes.bandwidth import limits, proxies
 from meshkit.probes.bandwidth.pod import connections, sender, wire

@@ -1,7 +1,9 @@
+"""Test how rates are parsed and formatted."""
+
 import pytest
 
-from meshkit.config.rates import format_rate, parse_rate
 from meshkit.errors import UsageError
+from meshkit.model.rates import format_rate, parse_rate
 
 
 @pytest.mark.parametrize(
