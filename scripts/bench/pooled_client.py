@@ -1,7 +1,7 @@
 """Send HTTP requests over connections that stay open, never retry one, and print the results as JSON.
 
 ``URL rate RATE DATACENTER`` prints an empty line when the datacenter answers, and sends requests until stdin ends.
-``URL connect RATE DATACENTER`` does the same with a new connection for each request.
+``URL connect RATE DATACENTER`` does the same with a new connection for each request, and waits longer.
 ``URL load CONNECTIONS DATACENTER SECONDS`` sends as many requests as possible. Only the datacenter's answers count.
 A response with the header x-sha256 fails if its body has another digest.
 """
@@ -18,6 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 TIMEOUT_S = 2.0
+CONNECT_TIMEOUT_S = 10.0
 LOAD_TIMEOUT_S = 10.0
 START_S = 90.0
 WRONG_DIGEST = "wrong digest"
@@ -30,7 +31,7 @@ class Client:
 
     def __init__(self, url: str, *, keeps_connections: bool) -> None:
         self._url = urlsplit(url)
-        self._keeps_connections = keeps_connections
+        self.keeps_connections = keeps_connections
         self._address = ""
         self._request = f"GET {self._url.path} HTTP/1.1\r\nHost: {self._url.netloc}\r\n\r\n".encode()
         self._idle: deque[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = deque()
@@ -54,7 +55,7 @@ class Client:
                 pair[1].close()
             return "", type(error).__name__
         self.bytes += len(self._request) + len(head) + len(body)
-        if headers.get("connection") == "close" or not self._keeps_connections:
+        if headers.get("connection") == "close" or not self.keeps_connections:
             writer.close()
         else:
             self._idle.append(pair)
@@ -76,7 +77,7 @@ async def keep_rate(client: Client, rate: int, datacenter: str) -> Any:
 
     async def send() -> None:
         began = time.time()
-        answered, error = await client.send(TIMEOUT_S)
+        answered, error = await client.send(TIMEOUT_S if client.keeps_connections else CONNECT_TIMEOUT_S)
         results.append((began, answered, time.time() - began, error))
 
     stop = asyncio.create_task(asyncio.to_thread(sys.stdin.read))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -22,6 +23,9 @@ HTTP = "bench"
 TCP = "bench-tcp"
 EVERYWHERE = "bench-both"
 """The exposures. Only the last one has a second datacenter, because failover would hide the loss of a node."""
+
+LEAD_S = 1.0
+"""The time before an event, so that the requests in flight count."""
 
 Traffic = dict[str, list[Request]]
 """The requests of each route."""
@@ -55,7 +59,9 @@ class App:
         }
         with ExitStack() as stack, ThreadPoolExecutor(len(routes)) as pool:
             senders = [route.send(bench.rate, "*") for route in routes.values()]
-            yield dict(zip(routes, pool.map(stack.enter_context, senders), strict=True))
+            traffic = dict(zip(routes, pool.map(stack.enter_context, senders), strict=True))
+            time.sleep(LEAD_S)
+            yield traffic
 
 
 def list_nodes(dc: Datacenter) -> tuple[Node, ...]:

@@ -34,6 +34,11 @@ static_resources:
                           %CEL(connection.requested_server_name.matches('(?:^|[.])(@DC@[.]internal[.][^.]+|server[.]@DC@)[.]consul$')
                           ? connection.requested_server_name
                           : re.extract(connection.requested_server_name, '(?:^|[.])(([^.]+[.]internal|server)[.][^.]+[.]consul)$', r'\1'))%
+                  # The gateway starts no TLS, so this name only gives each connection its own pool. In a shared pool, each
+                  # failed attempt fails all connections that are waiting.
+                  - object_key: envoy.network.upstream_server_name
+                    format_string:
+                      text_format_source: {inline_string: "%CONNECTION_ID%"}
             - name: envoy.filters.network.tcp_proxy
               typed_config:
                 "@type": type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy

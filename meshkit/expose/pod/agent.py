@@ -181,8 +181,8 @@ class Agent:
 
     def _apply_changes(self) -> None:
         while True:
-            is_silent = any(each.get_silence_s() for each in self._peers.values())
-            self._changed.wait(peers.USED_POLL_S if is_silent else None)  # silence is no event
+            is_silent = any(each.get_silence_s() or each.loss for each in self._peers.values())
+            self._changed.wait(peers.USED_POLL_S if is_silent else None)  # silence and delays are no events
             self._changed.clear()
             view = replace(self.view)
             if view.is_complete:

@@ -9,11 +9,16 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from meshkit.expose.pod.peers import PeerWatcher
+from meshkit.expose.pod.peers import RECONNECT_S, PeerWatcher
 from meshkit.expose.pod.view import Address, Detour, View
 
 HANDSHAKE_ROUND_TRIPS = 2
-HANDSHAKE_SLACK_S = 0.2
+HANDSHAKE_SLACK_S = 0.15
+GROWTH = 1.3
+"""Attempts get more time if handshakes need this multiple of it. Failed attempts could sustain an overload."""
+
+LONG_EVERY = 3
+"""After every third timeout, the agent's attempts keep their usual time, in case the peer is only slow."""
 
 RENEWAL_GAP_S = 15.0
 """The shortest time between two renewals after timeouts. Handshakes would slow an overloaded peer further."""
@@ -31,33 +36,42 @@ class DetourPlanner:
     def update(self, view: View, identity: str, watcher: PeerWatcher) -> Detour:
         """Return the current detour."""
         is_remote = view.peers[identity]["datacenter"] != view.config["datacenter"]
-        silent_gateways = view.silent_pods.intersection(view.gateway_pods) if is_remote else frozenset()
+        has_silent_gateway = is_remote and not view.silent_pods.isdisjoint(view.gateway_pods)
         gateways = tuple(pod for pod in view.gateway_pods if pod not in view.silent_pods | view.ended_pods)
-        loss = (gateways if silent_gateways else (), watcher.loss)
+        loss = (gateways if has_silent_gateway else (), watcher.loss)
         if loss != self._loss:
             self._follow_loss(loss[0], watcher)
             self._loss = loss
         if watcher.timeouts != self._timeouts:
             self._follow_timeout()
             self._timeouts = watcher.timeouts
+        needed_s = _get_short_timeout_s(watcher)
+        if watcher.loss and needed_s > GROWTH * self._detour.connect_timeout_s:
+            self._detour = replace(self._detour, connect_timeout_s=needed_s, status_timeout_s=needed_s)
+        is_searching = 0 < watcher.get_silence_s() < RECONNECT_S and self._detour.status_renewals % LONG_EVERY != 0
+        status_timeout_s = self._detour.status_timeout_s or needed_s
+        self._detour = replace(self._detour, status_timeout_s=status_timeout_s if watcher.loss or is_searching else 0.0)
         return self._detour
 
     def _follow_loss(self, gateways: tuple[Address, ...], watcher: PeerWatcher) -> None:
         if not gateways and not watcher.loss:
             self._detour = replace(self._detour, is_active=False)
             return
-        timeout_s = HANDSHAKE_ROUND_TRIPS * watcher.get_usual_rtt_s() + HANDSHAKE_SLACK_S if watcher.loss else 0.0
         self._detour = replace(
             self._detour,
             is_active=True,
             gateways=gateways,
-            connect_timeout_s=round(timeout_s, 3),
+            connect_timeout_s=_get_short_timeout_s(watcher) if watcher.loss else 0.0,
             renewals=self._detour.renewals + 1,
         )
 
     def _follow_timeout(self) -> None:
         """Replace the agent's connection, which may lead to a lost node, and those of the applications."""
         self._detour = replace(self._detour, status_renewals=self._detour.status_renewals + 1)
-        if time.monotonic() >= self._next_renewal:
+        if time.monotonic() >= self._next_renewal and not self._detour.is_active:
             self._next_renewal = time.monotonic() + RENEWAL_GAP_S
             self._detour = replace(self._detour, renewals=self._detour.renewals + 1)
+
+
+def _get_short_timeout_s(watcher: PeerWatcher) -> float:
+    return round(HANDSHAKE_ROUND_TRIPS * watcher.get_usual_rtt_s() + HANDSHAKE_SLACK_S, 3)

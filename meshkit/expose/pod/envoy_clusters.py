@@ -45,8 +45,10 @@ STREAMS = 8
 """The streams in one HTTP/2 connection between proxies. A lost packet delays all of them."""
 
 AROUND = "around"
-SHORT_ATTEMPTS = 30
-"""With a lost node, as few as one of six attempts gets through. 30 attempts fail for 0.4% of the connections."""
+SHORT_ATTEMPTS = 100
+SHORT_PAUSES = {"base_interval": "0.1s", "max_interval": "0.1s"}
+"""With a lost node, as few as one of six attempts works. For HTTP, each failure ends the attempts of all waiting
+requests, so under load only the random pauses make the attempts last, for 5 s on average."""
 
 APPLICATION_ATTEMPTS = 8
 
@@ -59,6 +61,12 @@ SOCKET_OPTIONS = {
     "upstream_connection_options": KEEPALIVE,
     "upstream_bind_config": {"socket_options": [UNSENT_LIMIT, RECEIVE_BUFFER]},
 }
+
+OWN_POOLS = {"connection_pool_per_downstream_connection": True}
+"""In a shared pool, one failed attempt fails all waiting clients, and spare connections reach the application."""
+
+PARALLEL_ATTEMPTS = {"preconnect_policy": {"per_upstream_preconnect_ratio": 3}}
+"""With one stream for each connection, this opens three connections for a request."""
 
 AVOID_LOST_PODS = {
     "connect_timeout": "0.75s",
@@ -96,12 +104,8 @@ def count_serving_attempts(view: View, export: Export) -> int:
 def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
     """Yield all clusters."""
     yield _create_cluster("tunnel", [("127.0.0.1", TUNNEL_PORT)]) | create_upstream_options(TUNNEL_HTTP2, {})
-    for identity, peer in view.peers.items():
-        pings = LOCAL_PINGS if peer["datacenter"] == view.config["datacenter"] else WAN_PINGS
-        http2 = create_http2(view.limits["window_bytes"]) | pings
-        cluster = _create_mesh_cluster(view, f"peer.{identity}", identity) | create_upstream_options(http2, RENEWAL)
-        detour = view.get_detour(identity)
-        yield _renew(_follow(cluster, detour) if detour.is_active else cluster, detour.status_renewals)
+    for identity in view.peers:
+        yield _create_peer_cluster(view, identity)
     for port in view.imports:
         if port["overflow"]:
             cluster = _create_cluster(f"overflow.{port['key']}", [("127.0.0.1", OVERFLOW_PORT)])
@@ -113,6 +117,18 @@ def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
                 yield cluster | create_upstream_options(TUNNEL_HTTP2, RENEWAL)
     for export in view.exports:
         yield _create_application_cluster(view, export)
+
+
+def _create_peer_cluster(view: View, identity: str) -> Json:
+    detour = view.get_detour(identity)
+    is_local = view.peers[identity]["datacenter"] == view.config["datacenter"]
+    http2 = create_http2(view.limits["window_bytes"]) | (LOCAL_PINGS if is_local else WAN_PINGS)
+    cluster = _create_mesh_cluster(view, f"peer.{identity}", identity)
+    if detour.status_timeout_s:
+        http2 |= {"max_concurrent_streams": 1}
+        cluster |= PARALLEL_ATTEMPTS
+    own = Detour(gateways=detour.gateways if detour.is_active else (), connect_timeout_s=detour.status_timeout_s)
+    return _renew(_follow(cluster | create_upstream_options(http2, RENEWAL), own), detour.status_renewals)
 
 
 def _create_application_cluster(view: View, export: Export) -> Json:
@@ -138,7 +154,7 @@ def _create_import_clusters(view: View, port: Import, datacenter: str) -> Iterat
     detour = view.get_detour(identity)
     if port["protocol"] == "tcp":
         alpn = [get_alpn(port["key"], view.config["identity"]), ANY_TCP_PORT]
-        cluster = _create_mesh_cluster(view, f"to.{path}", identity, alpn) | _limit(view, port)
+        cluster = _create_mesh_cluster(view, f"to.{path}", identity, alpn) | _limit(view, port) | OWN_POOLS
         for each in _add_detour(cluster, detour):
             yield _add_kill_switch(each, path) if has_alternative else each
         return

@@ -9,7 +9,11 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from meshkit.expose.pod import endings, envoy_http
-from meshkit.expose.pod.envoy_clusters import count_calling_attempts, count_serving_attempts, get_tcp_cluster
+from meshkit.expose.pod.envoy_clusters import (
+    count_calling_attempts,
+    count_serving_attempts,
+    get_tcp_cluster,
+)
 from meshkit.expose.pod.envoy_parts import (
     ANY_TCP_PORT,
     BUFFER,

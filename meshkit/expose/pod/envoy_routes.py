@@ -9,7 +9,12 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.expose.pod.envoy_clusters import count_calling_attempts, count_serving_attempts
+from meshkit.expose.pod.envoy_clusters import (
+    SHORT_ATTEMPTS,
+    SHORT_PAUSES,
+    count_calling_attempts,
+    count_serving_attempts,
+)
 from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.expose.pod.envoy_parts import TYPES, create_header, typed
 from meshkit.expose.pod.names import ALIVE, DIRECT_HEADER, LOSS_HEADER, SERVICE_HEADER, STATUS
@@ -37,7 +42,8 @@ def create_source_routes(view: View, routings: Routings) -> Json:
     routes += [
         {
             "match": _match(f"{STATUS}/{peer}"),
-            "route": _create_action(count_calling_attempts(view, [peer])) | {"cluster": f"peer.{peer}"},
+            "route": _create_action(SHORT_ATTEMPTS if view.get_detour(peer).status_timeout_s else 1)
+            | {"cluster": f"peer.{peer}"},
             "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
         }
         for peer in view.peers
@@ -161,7 +167,7 @@ def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = (),
 
 def _create_action(attempts: int) -> Json:
     """Return a route's action without its cluster."""
-    pauses = {"base_interval": "0.025s", "max_interval": "0.025s"}
+    pauses = SHORT_PAUSES if attempts == SHORT_ATTEMPTS else {"base_interval": "0.025s", "max_interval": "0.025s"}
     return {
         "timeout": "0s",
         "retry_policy": {"retry_on": RETRY_ON, "num_retries": attempts - 1, "retry_back_off": pauses},

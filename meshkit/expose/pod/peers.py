@@ -33,6 +33,7 @@ SPARE_POLL_S = 1.0
 TIMEOUT_S = 1.0
 """The time that a peer has to respond, in addition to the three round trips of a new connection."""
 
+USUAL_POLLS = 5
 RECONNECT_S = 8.0
 """The silence after which a peer counts as unreachable on all paths, and the agent stops replacing its connection."""
 
@@ -84,7 +85,7 @@ class PeerWatcher:
 
     def get_usual_rtt_s(self) -> float:
         """Return the median of the recent round trips, which includes the delays of busy proxies."""
-        return statistics.median(self._times.copy() or [TIMEOUT_S])
+        return statistics.median(list(self._times.copy())[-USUAL_POLLS:] or [TIMEOUT_S])
 
     def poll(self) -> None:
         """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
@@ -97,6 +98,8 @@ class PeerWatcher:
             self._silent_since = self._silent_since or began
             if self._times and self.get_silence_s() < RECONNECT_S:
                 self.timeouts += 1
+            else:
+                self.loss = ""
         elif not reason or reason.startswith("destination"):
             self._silent_since = None
         if reason:

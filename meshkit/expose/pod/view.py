@@ -72,6 +72,8 @@ class Detour:
     """The pods to use instead of the local gateways' Service."""
     connect_timeout_s: float = 0.0
     """A shorter time for each attempt to connect, if the loss is in the peer's cluster."""
+    status_timeout_s: float = 0.0
+    """The same for the agent's connection, which also gets it before the peer has reported a loss."""
     renewals: int = 0
     status_renewals: int = 0
     """Each change moves new HTTP requests, or those of the agent, to new connections."""

@@ -82,7 +82,7 @@ def test_lost_gateway_does_not_affect_a_peer_in_the_same_cluster():
     assert DetourPlanner().update(view, "peer", PeerWatcher("peer")) == Detour()
 
 
-def test_timeouts_renew_connections_once_and_never_shorten_attempts():
+def test_timeouts_renew_connections_once_and_keep_the_long_attempts_of_applications():
     # An overloaded peer also times out. Short attempts would then never finish their handshakes.
     planner = DetourPlanner()
     watcher = PeerWatcher("peer")
@@ -91,3 +91,15 @@ def test_timeouts_renew_connections_once_and_never_shorten_attempts():
         detour = planner.update(create_view(), "peer", watcher)
 
     assert detour == Detour(renewals=1, status_renewals=3)
+
+
+def test_attempts_get_more_time_while_the_peer_slows_down():
+    planner = DetourPlanner()
+    watcher = PeerWatcher("peer")
+    watcher.loss = "reported"
+    timeouts_s = []
+    for rtt_s in (0.07, 0.08, 0.4, 0.07):
+        watcher._times.extend([rtt_s] * 3)
+        timeouts_s.append(planner.update(create_view(), "peer", watcher).connect_timeout_s)
+
+    assert timeouts_s == [0.29, 0.29, 0.95, 0.95]
