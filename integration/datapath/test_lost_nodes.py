@@ -2,6 +2,7 @@
 
 import http.client
 import socket
+import subprocess
 import threading
 from contextlib import closing, suppress
 
@@ -146,3 +147,13 @@ def test_server_skips_the_application_pod_on_a_lost_node(mesh, web, silent):
     assert [get(port) for _ in range(20)] == [200] * 20
     assert 0 < sum(serving.read_stats("app.web.*upstream_cx_connect_timeout").values()) < 10
     assert mesh.pods[CALLER].read()["detours"] == []
+
+
+def test_accepted_connections_have_keepalives(mesh):
+    server = mesh.enter_context(Server())
+    port = mesh.expose("db", "tcp", eks=server.port)
+    server.open_pair(port)
+
+    for listener in (port, mesh.server().ports["MESH_PORT"]):
+        command = ["ss", "-Hton", "state", "established", f"sport = :{listener}"]
+        wait_for(lambda command=command: b"timer:(keepalive" in subprocess.check_output(command), "a keepalive timer")

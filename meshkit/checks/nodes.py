@@ -11,6 +11,8 @@ from meshkit.model.federation import DatacenterState, FederationState
 from meshkit.model.nodes import Crowding, Group, describe_lost
 
 NOUNS: dict[Group, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
+SERVERS: Collection[Group] = ("servers",)
+REPLICAS: Collection[Group] = ("gateways", "proxies")
 SERVERS_FIRST = "first run at least three ready servers, so that one can move. List them: "
 
 
@@ -62,7 +64,7 @@ SPREADING = (
         fact="the Consul servers don't all share a node or a zone",
         hint="delete one server's pod, and its claim if the volume is zonal. Find them with: "
         "{kubectl} get pods,pvc -l component=server -o wide",
-        find_violations=partial(_find_crowded, ("servers",)),
+        find_violations=partial(_find_crowded, SERVERS),
         needs="cluster",
         on_failure="warn",
     ),
@@ -72,7 +74,7 @@ SPREADING = (
         fact="the mesh gateways, and the proxies of each namespace, don't all share a node or a zone",
         hint="delete one pod, so that the scheduler places it elsewhere. Find the gateways with: "
         "{kubectl} get pods -l component=mesh-gateway -o wide",
-        find_violations=partial(_find_crowded, ("gateways", "proxies")),
+        find_violations=partial(_find_crowded, REPLICAS),
         needs="cluster",
         on_failure="warn",
     ),

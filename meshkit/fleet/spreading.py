@@ -98,7 +98,7 @@ def _is_active(pod: Manifest) -> bool:
 def _tolerates(toleration: Manifest, taint: Manifest) -> bool:
     has_value = toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get("value", "")
     has_key = (toleration.get("key") or taint["key"]) == taint["key"]
-    return has_value and has_key and (toleration.get("effect") or taint["effect"]) == taint["effect"]
+    return bool(has_value and has_key and (toleration.get("effect") or taint["effect"]) == taint["effect"])
 
 
 def _matches(selector: Manifest | None, node: Manifest) -> bool:

@@ -99,7 +99,7 @@ class Routes:
 def change_link(bench: Bench, loss: float) -> Iterator[None]:
     """Give the link a round trip of 70 ms and a loss in each direction, until the context exits."""
     here, there = lab.pair(bench.here.context, bench.there.context)
-    before = wan.links()[here.name, there.name]
+    before = wan.links()[wan.get_name(here), wan.get_name(there)]
     try:
         wan.set_link(here, there, wan.LinkChange(delay_s=DELAY_S, loss=loss))
         yield

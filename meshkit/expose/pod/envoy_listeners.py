@@ -33,6 +33,13 @@ from meshkit.expose.pod.view import Export, Import, Json, View
 
 LISTENER = f"{TYPES}config.listener.v3.Listener"
 ANY = "0.0.0.0"  # noqa: S104 - a NetworkPolicy limits who can connect
+KEEPALIVE = (
+    {"description": "SO_KEEPALIVE", "level": 1, "name": 9, "int_value": 1},
+    {"description": "TCP_KEEPIDLE", "level": 6, "name": 4, "int_value": 60},
+    {"description": "TCP_KEEPINTVL", "level": 6, "name": 5, "int_value": 15},
+    {"description": "TCP_KEEPCNT", "level": 6, "name": 6, "int_value": 4},
+)
+"""Ends the connections of a lost node after 2 minutes. They would keep those to the application open forever."""
 
 
 def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
@@ -58,7 +65,7 @@ def _create_listener(name: str, address: Json, chains: Sequence[Json], **more: A
         "name": name,
         "stat_prefix": name,
         "address": address,
-        "socket_options": [UNSENT_LIMIT, RECEIVE_BUFFER],
+        "socket_options": [UNSENT_LIMIT, RECEIVE_BUFFER, *KEEPALIVE],
         "filter_chains": chains,
         **BUFFER,
         **more,

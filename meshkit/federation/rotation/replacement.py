@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from datetime import timedelta
+from functools import partial
 
+from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import UnreachableError
 from meshkit.federation import manifests, shared_state
 from meshkit.federation.context import Context
@@ -13,11 +16,15 @@ from meshkit.federation.shared_state import read_secrets
 from meshkit.federation.state.secrets import TOKEN_NAMES, FederationSecrets
 from meshkit.federation.steps import verify
 from meshkit.fleet.steps import Step
+from meshkit.kubernetes import get_latest_start
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 
 HEALTH_TIMEOUT_S = 60.0
 """Seconds to wait for a healthy federation before and after a rotation, unless the rotation has restarted servers."""
+
+REJOIN_S = 180.0
+"""Seconds in which a server whose node has returned rejoins the WAN pool. It took 100 s in the lab."""
 
 
 @dataclass(frozen=True)
@@ -112,7 +119,16 @@ def _check(context: Context) -> None:
     # pool until another server contacts it, which can take more than a minute.
     secrets = context.state.secrets()
     is_interrupted = secrets and secrets.retired.keys() & TOKEN_NAMES
-    verify.verify_pairs(context if is_interrupted else limit_timeout(context), ())
+    is_patient = is_interrupted or any(context.try_each(partial(_has_returned_server, context))[0].values())
+    verify.verify_pairs(context if is_patient else limit_timeout(context), ())
+
+
+def _has_returned_server(context: Context, dc: Datacenter) -> bool:
+    """Return whether some servers have just started, and others not. Consul rejects their new addresses at first."""
+    kube = context.kube[dc.name]
+    starts = [get_latest_start(pod) for pod in kube.list("Pod", dc.namespace, selector=SERVER_SELECTOR)]
+    since = kube.clock() - timedelta(seconds=REJOIN_S)
+    return len({start is None or start > since for start in starts}) > 1
 
 
 CHECK = Step(

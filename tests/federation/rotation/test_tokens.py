@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
 
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, officially
+from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import DeadlineError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.rotation import catalog
@@ -76,6 +78,28 @@ def test_first_check_uses_full_timeout_only_after_interrupted_token_rotation(mes
     cut_link_beyond_health_timeout(mesh)
     with nullcontext() if name == "tokens" else pytest.raises(DeadlineError):
         runner.run(mesh.context(timeout_s=600), [CHECK])
+
+
+@pytest.mark.parametrize(("uptime_s", "waits"), [(10, True), (3600, False)])
+def test_first_check_waits_for_a_server_whose_node_has_returned(mesh, monkeypatch, uptime_s, waits):
+    cluster = mesh.clusters["aks"]
+    list_objects = cluster.list
+
+    def list_with_second_server(kind, *arguments, **options):
+        found = list_objects(kind, *arguments, **options)
+        if kind != "Pod" or options.get("selector") != SERVER_SELECTOR:
+            return found
+        return [started(found[0], cluster.clock() - timedelta(seconds=each)) for each in (3600, uptime_s)]
+
+    monkeypatch.setattr(cluster, "list", list_with_second_server)
+    cut_link_beyond_health_timeout(mesh)
+    with nullcontext() if waits else pytest.raises(DeadlineError):
+        runner.run(mesh.context(timeout_s=600), [CHECK])
+
+
+def started(pod, time):
+    status = {"name": "consul", "ready": True, "state": {"running": {"startedAt": time.isoformat()}}}
+    return pod | {"status": pod["status"] | {"containerStatuses": [status]}}
 
 
 @pytest.mark.parametrize("name", ["tokens", "gossip-key"])

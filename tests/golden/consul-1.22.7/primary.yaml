@@ -556,6 +556,10 @@ spec:
                                 ? connection.requested_server_name : re.extract(connection.requested_server_name,
                                 ''(?:^|[.])(([^.]+[.]internal|server)[.][^.]+[.]consul)$'', r''\1''))%'
                           object_key: envoy.tcp_proxy.cluster
+                        - format_string:
+                            text_format_source:
+                              inline_string: '%CONNECTION_ID%'
+                          object_key: envoy.network.upstream_server_name
                     - name: envoy.filters.network.tcp_proxy
                       typed_config:
                         '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
