@@ -152,6 +152,7 @@ def find_name(word: str, clusters: Sequence[PlainCluster]) -> str:
     if name := known.get(word) or known.get(find_context(word)):
         return name
     if word.partition("/")[0] in known:
-        raise UsageError(f"{word}: probes of a service by its name need a federation", hint=settings.SERVICE_HINT)
+        hint = f"{settings.SERVICE_HINT}. For a node or a zone, add --by node"
+        raise UsageError(f"{word}: probes of a service by its name need a federation", hint=hint)
     hint = f"use one of {', '.join(each.name for each in clusters)}, or add: --context {shlex.quote(word)}"
     raise UsageError(f"{word}: not one of the selected clusters", hint=hint)

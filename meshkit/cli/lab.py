@@ -171,6 +171,7 @@ def link(
         console.print_json(lab_views.document((), links)["links"])
     else:
         console.print_table(*lab_views.link_table(links))
+    _report_other_cuts(*ends)
 
 
 @app.command()
@@ -207,7 +208,22 @@ def heal(a: First, b: Second = None) -> None:
     """
     from meshkit.lab import lab, wan
 
-    wan.heal(*lab.pair(a, b))
+    first, second = lab.pair(a, b)
+    wan.heal(first, second)
+    _report_other_cuts(wan.get_name(first), wan.get_name(second))
+
+
+def _report_other_cuts(a: str, b: str) -> None:
+    from meshkit.cli import console
+    from meshkit.events import Note
+    from meshkit.lab import lab, places
+
+    with console.narrator() as observe:
+        for pair in lab.list_other_cuts(a, b):
+            ends = " ".join(name for name in pair if name != places.EVERYTHING)
+            observe(
+                Note(f"another cut still drops packets between these ends. To undo it, run: meshkit lab heal {ends}")
+            )
 
 
 @app.command()

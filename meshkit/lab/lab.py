@@ -183,6 +183,19 @@ def pair(a: str, b: str | None) -> tuple[places.Place, places.Place | None]:
     return first, second
 
 
+def list_other_cuts(a: str, b: str) -> list[tuple[str, str]]:
+    """Return the ends of the other cut links that drop packets between two ends. Only the second can be everything."""
+    cuts = {pair for pair, link in wan.links().items() if link.cut and set(pair) != {a, b}}
+    clusters = cluster_registry.list_clusters() if cuts else ()
+    related = {
+        frozenset(pair): (near, far)
+        for pair in sorted(cuts)
+        for near, far in (pair, pair[::-1])
+        if places.have_common_node(a, near, clusters) and places.have_common_node(b, far, clusters)
+    }
+    return [(far, near) if near == places.EVERYTHING else (near, far) for near, far in related.values()]
+
+
 def reconnect() -> None:
     """Update the emulated WAN, for example after a node got a new network namespace. Lock the shared parts first."""
     wan.start(_joinable(cluster_registry.list_clusters()), wan.Link())
@@ -243,6 +256,9 @@ def _up(c: Cluster, archives: Sequence[Path], traffic: settings.SettingsChange, 
     configured = cluster.configure(c, traffic)
     text = "changed the settings of the running cluster" if configured else "the cluster was already running"
     text = f"ready at {c.address}" if started else text
+    if c.has_zones:
+        stopped = [each.name for each in c.nodes if node.is_stopped(each)]
+        text += f", with {c.node_count} nodes" + (f" (stopped: {', '.join(stopped)})" if stopped else "")
     observe(Finished(cluster.TASK, time.monotonic() - begin, c.name, changed=started or configured, text=text))
 
 

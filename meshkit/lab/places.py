@@ -56,6 +56,11 @@ def find(name: str, clusters: Sequence[Cluster]) -> Place:
     raise UsageError(f"the lab has no cluster {name!r}{existing}", hint=f"start the cluster: meshkit lab up {name}")
 
 
+def have_common_node(a: str, b: str, clusters: Sequence[Cluster]) -> bool:
+    """Return whether two ends of links have a node in common."""
+    return EVERYTHING in {a, b} or not set(find(a, clusters).nodes).isdisjoint(find(b, clusters).nodes)
+
+
 def check_link(a: Place, b: Place | None) -> None:
     """Raise UsageError unless the lab can change the link between two places. None stands for all addresses."""
     if b is None:
@@ -66,16 +71,18 @@ def check_link(a: Place, b: Place | None) -> None:
             )
         return
     if a == b:
-        raise UsageError("a link needs two different ends", hint="pass two names: meshkit lab link aks eks")
+        raise UsageError(
+            "a link needs two different ends", hint="name another end. To list the names, run: meshkit lab status"
+        )
     if a.is_cluster or b.is_cluster:
         return
     if a.cluster != b.cluster:
         raise UsageError(
             f"{a.name} and {b.name} have no link of their own, because load balancers are between their clusters",
-            hint=f"name a whole cluster as one end: meshkit lab link {a.name} {b.cluster.name}",
+            hint=f"name a whole cluster as one end, such as {b.cluster.name} instead of {b.name}",
         )
     if set(a.nodes) & set(b.nodes):
         raise UsageError(
             f"{a.name} and {b.name} have no link, because the node is in the zone",
-            hint=f"name the node's cluster to include all other nodes: meshkit lab link {a.name} {a.cluster.name}",
+            hint=f"name {a.cluster.name} instead of {b.name}, which stands for the rest of the cluster",
         )

@@ -70,7 +70,6 @@ def _find_nodes(names: Sequence[str]) -> tuple[Node, ...]:
         if not place.cluster.has_zones:
             raise UsageError(
                 f"can't stop or start the only node of {place.name}, because it also runs the control plane",
-                hint="delete the cluster with its data, and start one with several nodes: "
-                f"meshkit lab down {place.name} && meshkit lab up {place.name} --nodes 3",
+                hint="start another cluster with several nodes: meshkit lab up NAME --nodes 3",
             )
     return tuple(dict.fromkeys(each for place in found for each in place.nodes))

@@ -29,6 +29,8 @@ def describe_plan(plan: BandwidthReport) -> str:
     else:
         total = f"at most {format_size(plan.max_bytes)} for {format_usd(plan.max_usd)}"
         lines.append(f"{total}, estimated from {plan.prices}")
+    if not plan.federation:
+        lines.append("if the pods can't reach each other, the run also needs load balancers, for which clouds charge")
     return "\n".join(lines)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.errors import UsageError
-from meshkit.lab import places
+from meshkit.lab import cluster_registry, lab, places, wan
 from meshkit.lab.topology import Cluster
 
 CLUSTERS = (Cluster("aks", 1, node_count=4), Cluster("eks", 2, node_count=2), Cluster("gke", 3))
@@ -45,3 +45,20 @@ def test_unknown_place_is_refused(name, message):
 def test_impossible_link_is_refused(a, b, message):
     with pytest.raises(UsageError, match=message):
         places.check_link(places.find(a, CLUSTERS), b and places.find(b, CLUSTERS))
+
+
+@pytest.mark.parametrize(
+    ("cut", "ends", "expected"),
+    [
+        (("eks", "aks-2"), ("aks-2", "*"), [("aks-2", "eks")]),
+        (("aks-2", "eks"), ("aks", "eks"), [("aks-2", "eks")]),
+        (("*", "aks-b"), ("aks-2", "eks"), [("aks-b", "*")]),
+        (("aks-2", "eks"), ("aks-1", "eks"), []),
+        (("aks-2", "eks"), ("eks", "aks-2"), []),
+    ],
+)
+def test_other_cuts_between_the_same_nodes_are_listed(monkeypatch, cut, ends, expected):
+    monkeypatch.setattr(wan, "links", lambda: {cut: wan.Link(cut=True), ("aks", "gke"): wan.Link()})
+    monkeypatch.setattr(cluster_registry, "list_clusters", lambda: CLUSTERS)
+
+    assert lab.list_other_cuts(*ends) == expected
