@@ -29,7 +29,7 @@ SETTLED = 20
 class Client:
     """A pool of connections, which it uses in turn. Like HTTP libraries, it drops those that the server has closed."""
 
-    def __init__(self, url: str, *, keeps_connections: bool) -> None:
+    def __init__(self, url: str, *, keeps_connections: bool = True) -> None:
         self._url = urlsplit(url)
         self.keeps_connections = keeps_connections
         self._address = ""

@@ -47,6 +47,7 @@ ARGUMENTS = {
     "failover set": "api --to eks",
     "failover delete": "api",
     "probe run": "aks eks",
+    "probe bandwidth": "aks eks --yes",
     "probe watch": "aks eks",
     "consul": "members",
     "upgrade": "--dry-run",
@@ -61,6 +62,7 @@ ARGUMENTS = {
     "ca import": "input",
     "demo": "--app-only",
     "lab load": "input",
+    **dict.fromkeys(("lab stop", "lab start"), "one-1"),
     **dict.fromkeys(("lab up", "lab link", "lab cut", "lab heal"), "one two"),
 }
 SEPARATE = ("lab", "ui")
@@ -187,7 +189,7 @@ def run_lab(meshkit: Meshkit, state: Path, monkeypatch: pytest.MonkeyPatch) -> C
         (toolchain, "missing"),
     ):
         monkeypatch.setattr(owner, name, lambda **_: ())
-    for owner, name in ((toolchain, "install_all"), (lab, "_locked"), (subprocess, "Popen")):
+    for owner, name in ((toolchain, "install_all"), (lab, "locked"), (subprocess, "Popen")):
         monkeypatch.setattr(owner, name, stop)
 
     def run(*words: str) -> None:

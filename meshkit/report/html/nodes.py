@@ -25,7 +25,8 @@ def as_html(report: NodeReport) -> str:
     title = f"{report.federation or 'clusters'} by {report.by}"
     mark, verdict = ("✘", "faults found") if report.has_failures else ("✔", "no fault found")
     if not report.has_failures and not report.is_complete:
-        mark, verdict = "!", "some nodes have no results"
+        mark = "!"
+        verdict = "some nodes have no results"
     lines = [*text.describe_unmet(report), *(f"{name}: no results: {why}" for name, why in report.missing.items())]
     return render_page(
         title,
