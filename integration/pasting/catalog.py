@@ -72,9 +72,17 @@ def _render_fixes(context: Context, path: ServicePath) -> Iterator[tuple[str, st
     for cause in _list_causes(path.destination.service):
         service = GATEWAY_SERVICE if "gateway" in cause.hop else path.destination.service
         names = {"service": service, "name": service, "kind": "service-resolver", "address": "192.0.2.1"}
-        found = [Detection("", end.datacenter, names=names) for end in (path.source, path.destination)]
+        found = [
+            Detection("", end.datacenter, names=names | _name_node(context, cause, end.datacenter))
+            for end in (path.source, path.destination)
+        ]
         detected = replace(cause, detect=lambda _, found=found: found)  # type: ignore[misc]
         yield from ((cause.code, finding.fix) for finding in evaluate(traces[-1], detected))
+
+
+def _name_node(context: Context, cause: Cause[Evidence], datacenter: str) -> dict[str, str]:
+    """Return the Kubernetes node for the cause that names one. A lab's only node has its cluster's name."""
+    return {"node": context.get_cluster(datacenter).context} if cause.code == "node_lost" else {}
 
 
 def _list_causes(value: str) -> Iterator[Cause[Evidence]]:
