@@ -11,8 +11,8 @@ from meshkit.model.federation import DatacenterState, FederationState
 from meshkit.model.nodes import Crowding, Group, describe_lost
 
 NOUNS: dict[Group, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
-SERVERS: Collection[Group] = ("servers",)
-REPLICAS: Collection[Group] = ("gateways", "proxies")
+SERVERS: tuple[Group, ...] = ("servers",)
+REPLICAS: tuple[Group, ...] = ("gateways", "proxies")
 SERVERS_FIRST = "first run at least three ready servers, so that one can move. List them: "
 
 
