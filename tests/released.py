@@ -13,6 +13,7 @@ COMMITS = (
     "5451f624f575210002cf0d7b058e44c48b879c64",
     "c66bb24f879d23f9f7288277d2e0190d952672ef",
     "011abee6c2e4ee6c4aba8fd024934bbb9fb982a6",
+    "9211a988288686f341e6f4e0869c670ce71905db",
 )
 """All released commits, oldest first. Add the commit of each new release."""
 

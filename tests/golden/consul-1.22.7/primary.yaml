@@ -11,7 +11,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -67,7 +67,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -91,7 +91,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -116,7 +116,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 automountServiceAccountToken: false
 ---
@@ -131,7 +131,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 automountServiceAccountToken: false
 ---
@@ -146,7 +146,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 data:
   registration.json: |
@@ -202,7 +202,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 data:
   server.json: |
@@ -291,7 +291,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   clusterIP: None
@@ -320,7 +320,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   # AKS's Deployment Safeguards refuse a selector that another Service with these ports has.
@@ -340,7 +340,7 @@ metadata:
     app: consul
     component: dns
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   type: ClusterIP
@@ -362,7 +362,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   type: ClusterIP
@@ -384,7 +384,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   clusterIP: None
@@ -407,7 +407,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   replicas: 1
@@ -676,7 +676,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   serviceName: consul-server
@@ -862,7 +862,7 @@ metadata:
     app: consul
     component: test
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
     sidecar.istio.io/inject: "false"
     istio.io/dataplane-mode: none

@@ -11,7 +11,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -52,7 +52,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 automountServiceAccountToken: false
 ---
@@ -65,7 +65,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 data:
   echo.json: |
@@ -325,7 +325,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 rules:
   - apiGroups: [""]
@@ -369,7 +369,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: mesh-probe}
 subjects:
@@ -385,7 +385,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 spec:
   selector:
@@ -406,7 +406,7 @@ metadata:
   labels:
     app: mesh-probe
     release: mesh-probe
-    chart: mesh-probe-0.2.0
+    chart: mesh-probe-0.3.0
     heritage: Helm
 spec:
   replicas: 1
@@ -421,7 +421,7 @@ spec:
       labels:
         app: mesh-probe
         release: mesh-probe
-        chart: mesh-probe-0.2.0
+        chart: mesh-probe-0.3.0
         heritage: Helm
         sidecar.istio.io/inject: "false"
         istio.io/dataplane-mode: none

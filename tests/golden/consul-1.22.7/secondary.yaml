@@ -11,7 +11,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -67,7 +67,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -91,7 +91,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   podSelector:
@@ -116,7 +116,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   # Keep a majority, so 1 of 3 or 2 of 5 servers may be unavailable.
@@ -138,7 +138,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   maxUnavailable: 1
@@ -161,7 +161,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 automountServiceAccountToken: false
 ---
@@ -176,7 +176,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 automountServiceAccountToken: false
 ---
@@ -191,7 +191,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 data:
   registration.json: |
@@ -247,7 +247,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 data:
   server.json: |
@@ -335,7 +335,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   clusterIP: None
@@ -364,7 +364,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   # AKS's Deployment Safeguards refuse a selector that another Service with these ports has.
@@ -384,7 +384,7 @@ metadata:
     app: consul
     component: dns
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   type: ClusterIP
@@ -406,7 +406,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   type: ClusterIP
@@ -428,7 +428,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   clusterIP: None
@@ -451,7 +451,7 @@ metadata:
     app: consul
     component: mesh-gateway
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   replicas: 2
@@ -720,7 +720,7 @@ metadata:
     app: consul
     component: server
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
 spec:
   serviceName: consul-server
@@ -906,7 +906,7 @@ metadata:
     app: consul
     component: test
     release: consul
-    chart: consul-0.2.0
+    chart: consul-0.3.0
     heritage: Helm
     sidecar.istio.io/inject: "false"
     istio.io/dataplane-mode: none
