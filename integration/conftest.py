@@ -27,9 +27,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     The order is: slow modules without ``federated``, modules with ``federated``, modules with the mark
     ``destroys_federation``, and all other modules.
     """
-    for item in items:
-        if {"lab", "zoned"} & set(getattr(item, "fixturenames", ())):
-            item.add_marker("lab")  # scripts/test runs these tests in the stage with clusters
     sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
 
     def rank(item: pytest.Item) -> tuple[int, bool]:

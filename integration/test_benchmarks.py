@@ -27,7 +27,6 @@ def _run(name: str, folder: Path, *arguments: str, environment: dict[str, str] |
 
 
 @pytest.mark.lab
-@pytest.mark.breakages
 def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
     figures = _run("bench-rotate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
     assert figures.keys() == {"control", "certificates", "gossip-key"}
@@ -38,7 +37,6 @@ def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
 
 
 @pytest.mark.lab
-@pytest.mark.breakages
 @pytest.mark.parametrize("routes", ["expose http tcp limited", pytest.param("failover", marks=needs(ENVOY_EXTENSIONS))])
 def test_bench_overload_measures_recovery(lab: Lab, tmp_path: Path, routes: str) -> None:
     Mesh(lab).federate()
@@ -48,7 +46,6 @@ def test_bench_overload_measures_recovery(lab: Lab, tmp_path: Path, routes: str)
 
 
 @pytest.mark.lab
-@pytest.mark.breakages
 @needs(ENVOY_EXTENSIONS)
 def test_gateway_restart_fails_no_request_with_failover(lab: Lab, tmp_path: Path) -> None:
     failure = "own_gateway_restarted"
@@ -57,7 +54,6 @@ def test_gateway_restart_fails_no_request_with_failover(lab: Lab, tmp_path: Path
 
 
 @pytest.mark.lab
-@pytest.mark.peers
 def test_bench_expose_compares_exposure_with_sidecars(lab: Lab, tmp_path: Path) -> None:
     figures = _run("bench-expose", tmp_path, "--clusters", *lab.names, environment=lab.environment)
     Mesh(lab).wait_until_healthy()  # after the cut link
@@ -82,7 +78,6 @@ def test_bench_expose_compares_exposure_with_sidecars(lab: Lab, tmp_path: Path) 
 
 
 @pytest.mark.lab
-@pytest.mark.peers
 def test_bench_deploy_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
     figures = _run("bench-deploy", tmp_path, "--clusters", *lab.names, environment=lab.environment)
     assert (figures["meshkit"]["good"]["succeeded"], figures["meshkit"]["good"]["failed"]) == (True, 0)
@@ -101,7 +96,6 @@ def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path)
 
 
 @pytest.mark.lab
-@pytest.mark.breakages
 def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
     Mesh(lab).destroy()  # the benchmark needs clusters without Consul
     figures = _run("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
@@ -112,7 +106,6 @@ def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> 
 
 
 @pytest.mark.lab
-@pytest.mark.breakages
 def test_bench_diagnose_compares_meshkit_with_kubectl(lab: Lab, tmp_path: Path) -> None:
     Mesh(lab).federate()
     figures = _run("bench-diagnose", tmp_path, "--federation", "mesh", environment=lab.environment)
@@ -127,21 +120,21 @@ def test_bench_retention_keeps_longer_windows_for_longer(tmp_path: Path) -> None
     assert 0 < hours["1 min"] < hours["15 min"] < hours["360 min"]
 
 
-@pytest.mark.breakages
+@pytest.mark.long
 def test_bench_culprit_finds_the_node_in_little_memory(tmp_path: Path) -> None:
     figures = _run("bench-culprit", tmp_path)["60 s"]
     assert (figures["found"], figures["accused"]) == (1, 0)
     assert 0 < figures["memory_mb"] < 300
 
 
-@pytest.mark.breakages
+@pytest.mark.long
 def test_training_writes_weights(tmp_path: Path) -> None:
     file = tmp_path / "network.json"
     subprocess.run([SCRIPTS / "train-digits", "--quick", "--output", file], check=True)
     assert json.loads(file.read_text())["accuracy"] > 0.8
 
 
-@pytest.mark.breakages
+@pytest.mark.long
 def test_bench_probes_measures_meshkit(tmp_path: Path) -> None:
     figures = _run("bench-probes", tmp_path, "--alone")
     assert figures["rate_per_core"]["tcp"]["meshkit"] > 0
@@ -149,7 +142,7 @@ def test_bench_probes_measures_meshkit(tmp_path: Path) -> None:
     assert figures["targets_10k"]["samples"] > 0
 
 
-@pytest.mark.peers
+@pytest.mark.long
 def test_bench_probes_compares_meshkit_with_other_probers(tmp_path: Path) -> None:
     # The first run builds the other probers.
     figures = _run("bench-probes", tmp_path)
@@ -157,7 +150,7 @@ def test_bench_probes_compares_meshkit_with_other_probers(tmp_path: Path) -> Non
         assert min(rates[name] for name in ("meshkit", "blackbox", "cloudprober")) > 0
 
 
-@pytest.mark.breakages
+@pytest.mark.long
 def test_bench_scale_measures_commands(tmp_path: Path) -> None:
     figures = _run("bench-scale", tmp_path)
     for command in ("status", "check"):
@@ -169,13 +162,13 @@ def test_bench_scale_measures_commands(tmp_path: Path) -> None:
     assert figures["large"]["kubectl"]["memory_mb"] > 10
 
 
-@pytest.mark.peers
+@pytest.mark.long
 def test_bench_up_compares_meshkit_with_opentofu(tmp_path: Path) -> None:
     figures = _run("bench-up", tmp_path)
     assert min(figures["meshkit_s"], figures["tofu_s"]["gcp"]) > 0
 
 
-@pytest.mark.breakages
+@pytest.mark.long
 def test_bench_inputs_measures_refusals(tmp_path: Path) -> None:
     figures = _run("bench-inputs", tmp_path)
     assert all(each["cpu_s"] > 0 and 10 < each["memory_mb"] < 350 for each in figures.values()), figures

@@ -252,7 +252,6 @@ def test_capture_leaves_no_process_and_reuses_container(federated: Mesh) -> None
     assert len(before) == 1
 
 
-@pytest.mark.breakages
 def test_deleted_pod_ends_capture(federated: Mesh) -> None:
     """The output has the results so far, and the exit code is not 0."""
     with capturing(federated, SECOND) as capture:

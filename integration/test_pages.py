@@ -22,7 +22,7 @@ PAGES = [
     *(f"trace-{name}" for name in DIAGNOSES),
     *("support-healthy", "support-broken"),
 ]
-LARGEST = pytest.param("probes-thirty", marks=pytest.mark.breakages)
+LARGEST = pytest.param("probes-thirty", marks=pytest.mark.long)
 WIDTHS = (375, 1280, 2560)
 EXPAND = "document.querySelectorAll('details').forEach((each, i) => { each.open = i < 40; })"
 BACKGROUND = "return getComputedStyle(document.body).backgroundColor"
@@ -140,7 +140,7 @@ def test_trace_shows_all_hops(chromium: Browser, files: dict[str, Path], name: s
     assert chromium.run(HOPS) == [[hop.hop, hop.verdict.replace(" ", "-")] for hop in DIAGNOSES[name].hops]
 
 
-@pytest.mark.parametrize("name", ["two", "twelve", pytest.param("thirty", marks=pytest.mark.breakages)])
+@pytest.mark.parametrize("name", ["two", "twelve", pytest.param("thirty", marks=pytest.mark.long)])
 def test_matrix_shows_every_series(chromium: Browser, files: dict[str, Path], name: str) -> None:
     chromium.show(files[f"probes-{name}"])
     expected = {

@@ -56,12 +56,6 @@ def test_script_help_lists_all_variables() -> None:
         assert f"MESHKIT_OFFICIAL_{name}" in WITHOUT_IMAGES or name in ("CHART", "CHART_VERSION", "UPGRADE")
 
 
-def test_scripts_test_runs_it_only_on_request() -> None:
-    script = (ROOT / "scripts" / "test").read_text()
-    assert "--ignore integration/hashicorp" in script
-    assert script.count("scripts/test-official") == 1
-
-
 def test_settings_are_none_without_chart() -> None:
     assert given({}) is None
     assert given({"MESHKIT_OFFICIAL_IMAGES": "/images"}) is None

@@ -20,6 +20,7 @@ from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 
 
+@pytest.mark.lab  # for its Consul
 @pytest.mark.parametrize("servers", [1, 3, 5])
 @pytest.mark.parametrize("place", [0, 1], ids=["primary", "secondary"])
 def test_consul_accepts_server_configuration(servers: int, place: int, tmp_path: Path) -> None:

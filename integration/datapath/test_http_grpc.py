@@ -8,6 +8,8 @@ from datapath import http_programs
 from datapath.http2_wire import head, open_session
 from datapath.http_cases import MEGABYTE
 
+pytestmark = pytest.mark.lab  # for its etcd
+
 
 @pytest.fixture(scope="module")
 def ports(mesh, tmp_path_factory):

@@ -14,7 +14,7 @@ from datapath.sockets import Server
 
 from meshkit.expose.proxy_objects import PROGRAM
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.long
 SIZES = range(300_000, 400_000, 23)
 SILENCE_S = 20
 

@@ -117,6 +117,7 @@ def get_etcdctl(port):
     return ["etcdctl", f"--endpoints={HOST}:{port}", f"--dial-timeout={WAIT_S}s", f"--command-timeout={WAIT_S}s"]
 
 
+@pytest.mark.lab  # for its etcd
 @pytest.mark.parametrize("protocol", ["grpc", "tcp"])
 def test_etcd_watch_gets_each_event_in_order(mesh, etcd, protocol):
     batches = 5

@@ -7,7 +7,7 @@ from federation.mesh import wait_for
 
 from expose import apps, databases
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 SPACE = "ring"
 NAME = "db-{{ .Values.cluster }}"
 SCRIPT = "cd /tmp; hostname > index.html; exec httpd -f -p 8080"

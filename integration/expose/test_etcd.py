@@ -19,7 +19,7 @@ from federation.mesh import wait_for
 from expose import apps, databases, etcd_program
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 SPACE = "data"
 WRITES = 100
 """The number of writes that show that a client continues."""

@@ -58,7 +58,6 @@ def test_working_paths_raise_no_alarm(store):
     wait_for(is_quiet, "a deep check without findings about the proxies")
 
 
-@pytest.mark.breakages
 def test_wrong_target_port_is_found_in_spare_datacenter(store):
     def set_target(port):
         patch = json.dumps({"spec": {"ports": [{"port": 80, "targetPort": port}]}})
@@ -71,7 +70,6 @@ def test_wrong_target_port_is_found_in_spare_datacenter(store):
         set_target(8080)
 
 
-@pytest.mark.breakages
 def test_fix_restores_imported_service(store):
     store.kubectl(store.near, CALLING, "delete", "service", "web")
     paste_fix(store, wait_for_cause(store, store.near, "broken", "import_missing"))

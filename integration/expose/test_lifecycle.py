@@ -1,11 +1,11 @@
-"""Test that exposures survive operations on the federation. ``scripts/test --all`` runs these long tests."""
+"""Test that exposures survive operations on the federation."""
 
 import pytest
 from clusters import STRICT
 from expose.apps import CALLING, SERVING, Store
 from federation.mesh import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

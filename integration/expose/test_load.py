@@ -16,7 +16,7 @@ from meshkit.consul.envoy import GATEWAY_LISTENER
 from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.lab import images, toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 
 PROGRAM = ["python3", "-u", "-c", Path(__file__).with_name("load_program.py").read_text()]
 PORTS = {

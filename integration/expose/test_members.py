@@ -91,7 +91,6 @@ def test_unready_member_has_no_substitute_and_keeps_its_address(shop):
     wait_for(lambda: shop.run(f"redis-cli -h {address} get name", SHOP) == "db-1", "the new pod at the old address")
 
 
-@pytest.mark.breakages
 def test_scaling_keeps_connections_to_other_members(shop):
     shop.run("redis-cli -h db-0.db blpop jobs 0 > /tmp/job 2>&1 &", SHOP)
     wait_for(lambda: "blocked_clients:1" in shop.run("redis-cli -h db-0.db info clients", SHOP), "a waiting client")
@@ -115,7 +114,6 @@ def test_scaling_keeps_connections_to_other_members(shop):
     assert shop.run("cat /tmp/job", SHOP).split() == ["jobs", "finished"]
 
 
-@pytest.mark.breakages
 def test_other_namespace_needs_permission(shop):
     call = f"timeout 3 redis-cli -h db-1.{DOMAIN} get name"
     shop.apply(shop.near, "reports", create_pod("client", "sleep 9999"))
@@ -127,7 +125,6 @@ def test_other_namespace_needs_permission(shop):
         shop.lab.kubectl(shop.near, "delete", "namespace", "reports")
 
 
-@pytest.mark.breakages
 def test_fix_of_trace_restores_names(shop):
     shop.kubectl(shop.near, SHOP, "delete", "endpointslice", "meshkit-db")
     found = shop.trace("db-0")
@@ -138,7 +135,6 @@ def test_fix_of_trace_restores_names(shop):
     wait_for(lambda: shop.trace("db-0")["verdict"] == "healthy", "a healthy trace")
 
 
-@pytest.mark.breakages
 def test_deleted_import_takes_its_addresses_along(shop):
     shop.kubectl(shop.near, SHOP, "delete", "service", "db")
     wait_for(lambda: "/meshkit-db\n" not in shop.kubectl(shop.near, SHOP, "get", "endpointslices", "-oname"), "its end")

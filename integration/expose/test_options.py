@@ -9,7 +9,7 @@ from federation.mesh import wait_for
 
 from meshkit.expose.proxy_objects import SELECTOR
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 STATUS = "curl -s -m 2 -o /dev/null -w '%{http_code}'"
 SMALL = {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"cpu": "200m", "memory": "64Mi"}}
 

@@ -8,7 +8,7 @@ from federation.mesh import wait_for
 
 from expose import databases
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from plain import real_servers
 
 from expose import databases
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 SPACE = "ledger"
 HOST = f"db-0.db.{SPACE}.svc.cluster.local"
 OUTAGE_S = 30

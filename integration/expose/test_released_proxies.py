@@ -8,7 +8,7 @@ from expose.apps import CALLING, SERVING
 import meshkit
 import released
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 
 CONNECTIONS = """rm -f /tmp/enough /tmp/ended
 (until [ -e /tmp/enough ]; do redis-cli -h redis get cluster; done; touch /tmp/ended) > /tmp/replies 2>&1 &"""

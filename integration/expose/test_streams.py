@@ -13,7 +13,7 @@ from federation.mesh import wait_for
 
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 SEEDS = 30
 PROGRAM = "PYTHONPATH=/program python3 -u /program/datapath/scripts_program.py"
 FILES = ("datapath/sockets.py", "datapath/tcp_scripts.py", "expose/scripts_program.py")

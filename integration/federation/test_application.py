@@ -16,7 +16,7 @@ from sidecar_pair import CLIENT, SERVER
 
 from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 CLOUDS = "return [...document.querySelectorAll('#history li')].map((each) => each.textContent)"
 
 

@@ -13,7 +13,7 @@ from federation.mesh import Mesh, wait_for
 
 from meshkit.consul.gateway_crds import GROUP
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 STANDIN = Path(__file__).parents[2] / "tests" / "standin" / "consul"
 STANDARD = {"gatewayclasses": "GatewayClass", "gateways": "Gateway", "httproutes": "HTTPRoute"}

@@ -15,7 +15,7 @@ from federation.mesh import Mesh, wait_for
 
 from meshkit.lab import cluster_registry
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 NOWHERE = "192.0.2.1"
 """An address in TEST-NET-1 (RFC 5737), which never responds."""

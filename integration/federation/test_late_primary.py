@@ -12,7 +12,7 @@ from federation.mesh import Mesh, wait_for
 
 from meshkit.consul.capabilities import LEADERSHIP_TRANSFER
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 FAILURE = "Failed to initialize Connect CA"
 FAILURES = 7

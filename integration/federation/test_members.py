@@ -75,7 +75,6 @@ def test_leave_removes_datacenter(joined: Mesh, member: str) -> None:
     assert member not in joined.kubectl(joined.names[0], "exec", "consul-server-0", "--", *WAN_MEMBERS)
 
 
-@pytest.mark.breakages
 def test_unreachable_datacenter_can_be_removed(joined: Mesh, member: str) -> None:
     """With ``--unreachable``, ``meshkit leave`` removes the datacenter and replaces the secrets.
 

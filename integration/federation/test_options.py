@@ -70,9 +70,7 @@ def test_omitted_options_stay_the_same(configured: Mesh) -> None:
     assert writes(json.loads(planned)) == []
 
 
-@pytest.mark.parametrize(
-    "restarted", [pytest.param(1, marks=pytest.mark.breakages), 3], ids=["one restarted", "all restarted"]
-)
+@pytest.mark.parametrize("restarted", [1, 3], ids=["one restarted", "all restarted"])
 def test_expired_certificate_is_replaced_without_restarts(
     configured: Mesh, expire_certificate: Callable[[Mesh, str], None], restarted: int
 ) -> None:

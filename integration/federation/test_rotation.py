@@ -53,7 +53,7 @@ def test_gossip_key_rotation_continues_after_interruption(federated: Mesh) -> No
 
 @pytest.mark.parametrize(
     ("secret", "step"),
-    [pytest.param("tokens", "restart", marks=pytest.mark.breakages), ("ca", "certificates"), ("mesh-ca", "renew")],
+    [("tokens", "restart"), ("ca", "certificates"), ("mesh-ca", "renew")],
 )
 def test_rotation_continues_after_interruption(scheduled: Mesh, secret: str, step: str) -> None:
     """Afterwards, all checks and all scheduled probes pass."""

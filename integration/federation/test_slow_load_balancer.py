@@ -94,7 +94,6 @@ def test_restart_for_rotation_fails_no_request(slow: Mesh, monkeypatch: pytest.M
     assert [event.text for event in events if isinstance(event, Note) and "load balancer" in event.text] == []
 
 
-@pytest.mark.breakages
 def test_changed_values_fail_no_request(slow: Mesh, tmp_path: Path) -> None:
     """The first run replaces one gateway with two although it is killed. The second run replaces both."""
     values = {"meshGateway": {"annotations": "changed: 'yes'"}}

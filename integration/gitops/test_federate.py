@@ -14,7 +14,7 @@ from federation.mesh import NAMESPACE, Mesh
 from meshkit.lab import cluster_registry, network, toolchain
 from provision import programs
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 AWAITED = "configmap/consul"
 

@@ -19,7 +19,7 @@ from gitops.notes_app import PICTURE, Notes
 
 from meshkit.lab import toolchain
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

@@ -118,13 +118,11 @@ def kernel_settings() -> dict[str, int]:
     return {name: int(Path("/proc/sys", name).read_text()) for name in isolation.KERNEL_SETTINGS}
 
 
-@pytest.mark.breakages
 def test_up_finishes_after_kill_at_step(running: Lab) -> None:
     assert is_running(cluster_registry.find(NAME))
     assert running.kubectl(NAME, "get", "node", NAME, "-o", "name") == f"node/{NAME}\n"
 
 
-@pytest.mark.breakages
 def test_simultaneous_ups_restart_cluster_once(running: Lab) -> None:
     """Two simultaneous ``lab up`` commands restart a cluster once, because the second command waits for the first.
 
@@ -142,7 +140,6 @@ def test_simultaneous_ups_restart_cluster_once(running: Lab) -> None:
     assert sum("was already running" in text for text in said) == 1, said
 
 
-@pytest.mark.breakages
 def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
     """The cluster keeps running, and the hint contains the command that unmounts the disk."""
     n = cluster_registry.find(NAME)
@@ -158,7 +155,6 @@ def test_down_fails_if_user_mounted_disk(running: Lab, tmp_path: Path) -> None:
     assert f"umount {place}" in refused.stderr
 
 
-@pytest.mark.breakages
 def test_partly_deleted_cluster_does_not_block_others(running: Lab) -> None:
     """A killed ``lab down`` can leave a network namespace without an address. That cluster can't join the WAN."""
     n = cluster_registry.find(NAME)
@@ -171,7 +167,6 @@ def test_partly_deleted_cluster_does_not_block_others(running: Lab) -> None:
     assert command.run("ip", "-n", n.namespace, "route", "show", "dev", devices.DEVICE)
 
 
-@pytest.mark.breakages
 def test_down_finishes_after_kill_at_any_time(running: Lab) -> None:
     """After an interrupted ``down``, ``up`` starts a new cluster."""
     n = cluster_registry.find(NAME)

@@ -19,7 +19,7 @@ from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.silent_nodes import get_zone
 from meshkit.kubernetes import get_name, is_ready
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 
 SERVING = "shop"
 CALLING = "front"

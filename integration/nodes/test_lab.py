@@ -12,7 +12,7 @@ from meshkit.kubernetes import has_condition
 from meshkit.lab import cluster_registry, command, network
 from meshkit.lab.waiting import wait_until
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 
 NAMESPACE = "default"
 TIMEOUT_S = 180

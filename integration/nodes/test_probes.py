@@ -113,7 +113,6 @@ def test_node_without_a_path_to_another_cluster_is_named(clusters, aks, eks):
     wait(lambda: not list_objects(clusters, aks) | list_objects(clusters, eks), "empty namespaces")
 
 
-@pytest.mark.breakages
 def test_node_with_loss_is_named(clusters, aks):
     clusters.meshkit("lab", "link", f"{aks}-2", "--loss", "5%")
     try:
@@ -125,14 +124,12 @@ def test_node_with_loss_is_named(clusters, aks):
     assert 0.05 < fault.loss < 0.15  # 5% in each direction
 
 
-@pytest.mark.breakages
 def test_cut_zone_is_named(clusters, aks):
     with cut(clusters, f"{aks}-b", f"{aks}-a"), cut(clusters, f"{aks}-b", f"{aks}-c"):
         (fault,) = read_faults(clusters, "matrix", "--by", "zone", "--count", "30", *select(aks))
     assert (fault["scope"], fault["name"], fault["is_down"]) == ("zone", f"{aks}-b", True)
 
 
-@pytest.mark.breakages
 def test_address_is_probed_with_expectations(clusters, aks):
     arguments = ("run", f"{aks}/{aks}-b", "kubernetes.default.svc:443", "--by", "node", "--count", "5", *select(aks))
     output = probe(clusters, *arguments, "--expect", "reachable, max<1us", code=1)
@@ -142,7 +139,6 @@ def test_address_is_probed_with_expectations(clusters, aks):
         Fleet(clusters.kubeconfig).probe_nodes(f"{aks}/{aks}-4", namespace=NAMESPACE)
 
 
-@pytest.mark.breakages
 def test_agents_serve_no_stranger_and_disappear_after_a_kill(clusters, aks):
     def list_ready():
         pods = clusters.get(aks, "-n", NAMESPACE, "pods")["items"]
@@ -160,7 +156,6 @@ def test_agents_serve_no_stranger_and_disappear_after_a_kill(clusters, aks):
     wait(lambda: not list_objects(clusters, aks), "an empty namespace")
 
 
-@pytest.mark.breakages
 def test_schedule_has_an_alert_and_a_page_that_name_the_node(clusters, aks, eks, tmp_path):
     options = select(aks, eks)
     file = tmp_path / "probes.yaml"
@@ -210,7 +205,6 @@ def check_page(clusters, options, folder):
         assert [text.split()[-1] for text in chromium.run(marked)] == [f"{aks}-b", f"{aks}-2"]
 
 
-@pytest.mark.breakages
 def test_tainted_node_is_tested_and_full_and_windows_nodes_are_listed(clusters, aks):
     """The scheduler would preempt the pod that fills the node."""
     labels = {"kubernetes.io/os": "windows"}
@@ -240,7 +234,6 @@ def get_free_bytes(clusters, node):
     return int(parse_quantity(allocatable) - sum(map(parse_quantity, requests)))
 
 
-@pytest.mark.breakages
 def test_nodes_of_a_federation_probe_the_gateways(clusters, aks, eks):
     Mesh(clusters).federate()
     mesh = Fleet(clusters.kubeconfig, state_dir=clusters.state).mesh()
@@ -254,7 +247,6 @@ def test_nodes_of_a_federation_probe_the_gateways(clusters, aks, eks):
     assert "mesh-probe-node" not in clusters.kubectl(aks, "get", "daemonsets,priorityclasses", "-A", "-o", "name")
 
 
-@pytest.mark.breakages
 def test_stopped_node_is_listed_and_its_pod_is_removed(clusters, aks):
     clusters.meshkit("lab", "stop", f"{aks}-3")
     done = clusters.meshkit("probe", "matrix", "--by", "node", "--count", "10", *select(aks), check=False)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 from clusters import WEB_PORT, pod, service, web
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 PORT = 18_090
 
 

@@ -80,7 +80,6 @@ def test_bystander_is_never_disturbed(unfederated: Mesh, federate: tuple[str, ..
         assert not re.findall(".*consul.*", mesh.lab.kubectl(name, "get", f"namespace,crd,{pod_webhook.KIND}"))
 
 
-@pytest.mark.breakages
 def test_next_run_repairs_webhook_without_conditions(unfederated: Mesh, federate: tuple[str, ...]) -> None:
     """The test also checks which pods the conditions select, with and without ``connectInject.default``."""
     lab, (primary, _) = unfederated.lab, unfederated.names

@@ -121,7 +121,7 @@ def test_bad_input_gets_clear_errors(w):
     assert 'cannot list resource "pods"' in w.run("server:80").stderr
 
 
-@pytest.mark.parametrize("via", ["auto", pytest.param("stand-in", marks=pytest.mark.breakages)])
+@pytest.mark.parametrize("via", ["auto", "stand-in"])
 def test_missing_image_gets_clear_error(w, via):
     w.client()
     done = w.run("server:80", "--yes", "--via", via, "--image", "127.0.0.1:1/python:3")
@@ -130,7 +130,6 @@ def test_missing_image_gets_clear_error(w, via):
     wait(lambda: not list_stand_ins(w), "the deletion of the stand-in")
 
 
-@pytest.mark.breakages
 def test_containers_that_ended_are_not_reused(w):
     w.client()
     target = url(w)
@@ -155,7 +154,6 @@ def test_watch_diagnoses_failure_during_rollout(w):
     assert process.returncode == 1
 
 
-@pytest.mark.breakages
 def test_stand_in_gets_no_traffic_and_disappears_after_kill(w):
     template = {
         "metadata": {"labels": {"app": "shop"}},
@@ -171,7 +169,6 @@ def test_stand_in_gets_no_traffic_and_disappears_after_kill(w):
     wait(lambda: not list_stand_ins(w), "the end of the stand-in")
 
 
-@pytest.mark.breakages
 def test_pasted_policies_open_dns_and_both_clusters(w):
     name, port = w.balancer()
     w.policy("client", egress=[])
@@ -182,7 +179,6 @@ def test_pasted_policies_open_dns_and_both_clusters(w):
     assert w.trace("kubernetes.default:443")["first_broken"] == "egress policy"
 
 
-@pytest.mark.breakages
 def test_commands_of_guide_work(w):
     name, port = w.balancer()
     names = {
@@ -201,7 +197,6 @@ def test_commands_of_guide_work(w):
         assert w.trace(*arguments)["verdict"] == "healthy", command
 
 
-@pytest.mark.breakages
 def test_bench_trace_compares_trace_with_kubectl_debug(lab, tmp_path):
     file = tmp_path / "figures.json"
     command = [ROOT / "scripts/bench-trace", "--quick", "--json", file, "--clusters", *lab.names]

@@ -43,7 +43,6 @@ def test_deployment_reaches_service_in_current_context(w):
     assert (found["route"], found["verdict"]) == (f"{HERE}/{SPACE}/caller to {HERE}/{SPACE}/{name}", "healthy")
 
 
-@pytest.mark.breakages
 def test_other_short_forms_reach_application(w):
     deploy_caller(w)
     name = w.service()
@@ -51,7 +50,6 @@ def test_other_short_forms_reach_application(w):
         assert trace(w, f"{SPACE}/caller", destination)["verdict"] == "healthy", destination
 
 
-@pytest.mark.breakages
 def test_pasted_policies_have_only_labels_of_selectors(w):
     deploy_caller(w, **{"helm.sh/chart": "shop-1.0.0", "topology.kubernetes.io/zone": "a", "team": "x"})
     arguments = ("deploy/caller", f"svc/{w.service()}", "-n", SPACE)
@@ -65,7 +63,6 @@ def test_pasted_policies_have_only_labels_of_selectors(w):
     assert trace(w, *arguments)["verdict"] == "healthy"
 
 
-@pytest.mark.breakages
 def test_pod_that_waits_in_init_container_is_traced(w):
     def is_waiting(pod):
         statuses = pod["status"].get("initContainerStatuses") or [{}]

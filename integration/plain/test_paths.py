@@ -233,10 +233,6 @@ CASES = {"healthy": {None: {f"- {name}": steps for name, steps in HEALTHY.items(
 CASES |= {"broken": BROKEN, "degraded": DEGRADED, "unknown": UNKNOWN}
 """Cases by verdict and hop. A case's name starts with the code of its cause, or with a dash."""
 
-DEFAULT = {
-    *("- load balancer", "- allowed pod", "dns_name_unknown", "port_filtered", "service_selects_nothing"),
-    *("destination_loopback_only", "tls_name_mismatch", "proxy_not_bypassed", "route_backend_missing"),
-}
 REPAIRED = {
     *("dns_no_endpoints", "source_range_excludes", "service_port_unknown", "service_selects_nothing"),
     *("service_target_port_unknown", "service_local_only", "entry_node_without_endpoint"),
@@ -244,13 +240,11 @@ REPAIRED = {
 }
 """The cases whose fix is a command that repairs the path."""
 
-LONG = pytest.mark.breakages
-
 
 @pytest.mark.parametrize(
     ("verdict", "hop", "name"),
     [
-        pytest.param(verdict, hop, name, id=f"{verdict} {name}", marks=() if name in DEFAULT else LONG)
+        pytest.param(verdict, hop, name, id=f"{verdict} {name}")
         for verdict, hops in CASES.items()
         for hop, cases in hops.items()
         for name in cases

@@ -16,7 +16,7 @@ from meshkit.fleet.concurrent_calls import call_each
 from meshkit.kubernetes import get_name
 from meshkit.trace.plain.policies import Flow, Party, decide
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 CONNECT = """
 import socket, sys
 sockets = {target: socket.socket() for target in sys.argv[1:]}

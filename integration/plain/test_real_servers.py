@@ -11,7 +11,6 @@ from plain.world import HERE, SPACE, wait
 
 pytestmark = pytest.mark.lab
 
-DEFAULT = {"gRPC with https URL", "nginx redirects to denied pod", "Traefik sends HTTP/1.1 to gRPC"}
 COUNTERS = "select sum(sum_connect_errors), sum(count_authentication_errors) from performance_schema.host_cache"
 
 
@@ -22,9 +21,7 @@ def w(w):
     return w
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name in DEFAULT else pytest.mark.breakages) for name in CASES]
-)
+@pytest.mark.parametrize("name", CASES)
 def test_trace_agrees_with_client(w, name):
     case = CASES[name]
     destination, client = case.prepare(w)
@@ -66,7 +63,6 @@ def test_no_form_of_trace_counts_against_address_in_mariadb(w):
     assert real.run(w, w.source, f"mariadb -h {name} -u app -e 'select 1'")[0] == 0
 
 
-@pytest.mark.breakages
 def test_guess_leaves_no_warning_in_log_of_redis(w):
     real.start_client(w)
     pod = real.start_redis(w, port=7000)

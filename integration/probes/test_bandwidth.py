@@ -24,7 +24,7 @@ from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
-pytestmark = [pytest.mark.lab, pytest.mark.breakages]
+pytestmark = pytest.mark.lab
 
 ROOT = Path(__file__).parents[2]
 TEMPORARY = "app=meshkit-probe"

@@ -16,7 +16,7 @@ from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.proxies import Container
 from meshkit.probes.bandwidth.settings import Settings
 
-pytestmark = [pytest.mark.breakages, pytest.mark.measures_time]
+pytestmark = [pytest.mark.long, pytest.mark.measures_time]
 
 SENDER = "192.0.2.1"
 RECEIVER = "192.0.2.2"

@@ -176,7 +176,6 @@ def check_page_during_outage(place: Place, folder: Path) -> None:
             place.lab.meshkit("lab", "heal", *place.lab.names)
 
 
-@pytest.mark.breakages
 def test_watch_outlasts_its_deadline_and_leaves_nothing_after_a_kill(place: Place) -> None:
     def read_deadline() -> int:
         return int(place.kubectl(place.lab.names[0], "get", "jobs", "-o", "jsonpath={..activeDeadlineSeconds}"))
@@ -188,7 +187,6 @@ def test_watch_outlasts_its_deadline_and_leaves_nothing_after_a_kill(place: Plac
     wait(lambda: not place.find(KINDS), "an empty namespace")
 
 
-@pytest.mark.breakages
 def test_pod_that_cannot_start_is_explained(place: Place) -> None:
     error = place.probe("matrix", "--image", "localhost/Invalid", code=1).stderr
     assert "can't pull image localhost/Invalid" in error
@@ -198,7 +196,6 @@ def test_pod_that_cannot_start_is_explained(place: Place) -> None:
     wait(lambda: not place.find(KINDS), "an empty namespace")
 
 
-@pytest.mark.breakages
 def test_new_pod_address_is_reported_and_a_new_schedule_keeps_values(place: Place, tmp_path: Path) -> None:
     file, second = tmp_path / "values.yaml", place.lab.names[1]
     for text, error in (("thresholds: {slo: 100}", "slo"), ("prometheusRule: {enabled: true}", "no CRD")):

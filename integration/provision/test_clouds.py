@@ -18,10 +18,11 @@ from provision.sandbox import CLUSTERS
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 
+pytestmark = pytest.mark.long
+
 UP = ("meshkit", "up", "--clusters-only", "--yes", "--output", "json")
 DOWN = ("meshkit", "down", "--yes")
-LONG = pytest.mark.breakages
-CLOUDS = ["gcp", pytest.param("azure", marks=LONG), pytest.param("aws", marks=LONG)]
+CLOUDS = ["gcp", "azure", "aws"]
 ADMINS = {"aws": [CALLER], "azure": [UUID], "gcp": []}
 """The file of a team also lists the member who creates the cluster."""
 FOREVER_S = 1e6
@@ -104,7 +105,6 @@ def test_up_continues_after_all_processes_were_killed(sandbox, cloud):
     assert list(state.iterdir()) == []
 
 
-@LONG
 @pytest.mark.parametrize("cloud", CLUSTERS)
 def test_down_removes_what_killed_run_did_not_record(sandbox, cloud):
     sandbox.control(aws=cloud == "aws")
@@ -114,7 +114,6 @@ def test_down_removes_what_killed_run_did_not_record(sandbox, cloud):
     remove(sandbox)
 
 
-@LONG
 @pytest.mark.parametrize(("cloud", "refused"), [("gcp", "POST .*/networks"), ("azure", "PUT .*/virtualNetworks")])
 def test_down_removes_start_of_network(sandbox, cloud, refused):
     sandbox.control(refusals={refused: "AuthorizationFailed"})
@@ -125,7 +124,6 @@ def test_down_removes_start_of_network(sandbox, cloud, refused):
     remove(sandbox)
 
 
-@LONG
 def test_closed_region_of_azure_creates_nothing_in_any_cloud(sandbox):
     refusal = "RequestDisallowedByAzure: The selected region is currently not accepting new customers"
     sandbox.control(refusals={"PUT .*/virtualNetworks": refusal})
@@ -137,7 +135,6 @@ def test_closed_region_of_azure_creates_nothing_in_any_cloud(sandbox):
     assert sandbox.run(*DOWN) == "nothing to delete\n"
 
 
-@LONG
 def test_addons_follow_version_of_eks(sandbox):
     def list_versions():
         return [each["addonVersion"] for path, each in sandbox.control().items() if "/addons/" in path]
@@ -152,7 +149,6 @@ def test_addons_follow_version_of_eks(sandbox):
     remove(sandbox)
 
 
-@LONG
 def test_eks_cluster_of_released_version_stays_unchanged(sandbox):
     released = sandbox.folder / "released"
     released.mkdir()
@@ -170,7 +166,6 @@ def test_eks_cluster_of_released_version_stays_unchanged(sandbox):
     assert versions == ["v1.36.0-eksbuild.1"] * 3
 
 
-@LONG
 def test_down_removes_network_although_service_for_clusters_is_disabled(sandbox):
     sandbox.control(refusals={"/container/": "Kubernetes Engine API has not been used in project 1"})
     sandbox.describe({"a": CLUSTERS["gcp"]})
@@ -179,7 +174,6 @@ def test_down_removes_network_although_service_for_clusters_is_disabled(sandbox)
     remove(sandbox)
 
 
-@LONG
 def test_expired_login_creates_nothing_and_leaves_no_load_balancers(sandbox):
     plugin = sandbox.folder / "bin/gke-gcloud-auth-plugin"
     plugin.write_text(plugin.read_text() + 'exit "${EXPIRED:-0}"\n')
@@ -194,7 +188,6 @@ def test_expired_login_creates_nothing_and_leaves_no_load_balancers(sandbox):
     remove(sandbox)  # exits with 1 unless it has emptied the cluster
 
 
-@LONG
 def test_up_replaces_and_deletes_only_named_cluster(sandbox):
     sandbox.describe({"a": CLUSTERS["gcp"]})
     old = up(sandbox)["name"]
@@ -210,7 +203,6 @@ def test_up_replaces_and_deletes_only_named_cluster(sandbox):
     assert (sandbox.control(), list_contexts(sandbox)) == ({}, ["own"])
 
 
-@LONG
 def test_up_waits_for_opentofu_of_killed_run(sandbox):
     sandbox.describe({"a": CLUSTERS["gcp"]})
     stop(sandbox, start_creation(sandbox), signal.SIGKILL, "meshkit")
@@ -219,7 +211,6 @@ def test_up_waits_for_opentofu_of_killed_run(sandbox):
     remove(sandbox)
 
 
-@LONG
 def test_up_removes_default_pool_of_gke_after_closed_terminal(sandbox):
     sandbox.describe({"a": CLUSTERS["gcp"]})
     stop(sandbox, start_creation(sandbox), signal.SIGHUP, "meshkit")
@@ -229,7 +220,6 @@ def test_up_removes_default_pool_of_gke_after_closed_terminal(sandbox):
     assert pools == ["main-0", "main-1", "main-2"]
 
 
-@LONG
 def test_up_keeps_cluster_that_ctrl_c_has_tainted(sandbox):
     sandbox.control(aws=True)
     sandbox.describe({"a": CLUSTERS["aws"]})
@@ -240,7 +230,6 @@ def test_up_keeps_cluster_that_ctrl_c_has_tainted(sandbox):
     assert len(list_clusters(sandbox)) == 1
 
 
-@LONG
 @pytest.mark.parametrize("cloud", CLUSTERS)
 def test_changed_file_updates_cluster_whose_state_was_lost(sandbox, cloud):
     sandbox.control(aws=cloud == "aws")
@@ -256,7 +245,6 @@ def test_changed_file_updates_cluster_whose_state_was_lost(sandbox, cloud):
     assert up(sandbox)["changes"] == []
 
 
-@LONG
 def test_failure_in_one_cluster_is_one_line_and_others_finish(sandbox):
     sandbox.describe({"a": CLUSTERS["gcp"], "b": CLUSTERS["gcp"] | {"allowedRanges": ["198.51.100.0/24"]}})
     sandbox.control(refusals={"zones$": "invalid_rapt"})
@@ -272,7 +260,6 @@ def test_failure_in_one_cluster_is_one_line_and_others_finish(sandbox):
     remove(sandbox)
 
 
-@LONG
 def test_script_for_real_accounts_cleans_up_after_closed_terminal(sandbox):
     sandbox.describe({"a": CLUSTERS["gcp"], "b": CLUSTERS["gcp"]})
     (sandbox.folder / "bin/helm").symlink_to(toolchain.tool("helm"))
@@ -283,7 +270,6 @@ def test_script_for_real_accounts_cleans_up_after_closed_terminal(sandbox):
     assert sandbox.control() == {}
 
 
-@LONG
 def test_existing_network_stays(sandbox):
     subnet = f"projects/{PROJECT}/regions/europe-west1/subnetworks/ours"
     network = f"https://www.googleapis.com/compute/v1/projects/{PROJECT}/global/networks/ours"
@@ -295,7 +281,6 @@ def test_existing_network_stays(sandbox):
     assert sandbox.control() == theirs
 
 
-@LONG
 @pytest.mark.parametrize(
     ("cloud", "subnets"),
     [
@@ -312,7 +297,6 @@ def test_dry_run_plans_no_network_for_existing_subnets(sandbox, cloud, subnets):
     assert sandbox.control() == {}
 
 
-@LONG
 def test_state_is_encrypted_with_passphrase(sandbox):
     passphrase = {"MESHKIT_STATE_PASSPHRASE": 'a "long" ${passphrase} für tests'}
     sandbox.describe({"a": CLUSTERS["gcp"]})
@@ -325,7 +309,6 @@ def test_state_is_encrypted_with_passphrase(sandbox):
     remove(sandbox, **passphrase)
 
 
-@LONG
 def test_team_shares_clusters_through_remote_state(sandbox):
     sandbox.control(aws=True)
     config = {"bucket": "state", "region": "eu-west-1", "use_path_style": True}

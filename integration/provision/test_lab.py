@@ -9,7 +9,7 @@ import yaml
 
 from meshkit.lab import cluster_registry
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 SCRIPT = Path(__file__).parents[2] / "scripts" / "test-clouds"
 
 

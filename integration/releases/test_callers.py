@@ -10,7 +10,7 @@ from federation.mesh import wait_for
 
 import released
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 
 EXPOSE = {"service": "backend"}
 NO_GATES = {"steps": []}

@@ -182,7 +182,6 @@ def mount(tag):
     return {"image": {"tag": tag}, "mounts": True, "more": list(create_objects(["data"], None))}
 
 
-@pytest.mark.breakages
 def test_file_survives_automatic_rollback_after_failed_install(driver):
     driver.deploy(mount("missing1"), "--timeout=10s", code=1)
     write_file(driver)
@@ -190,7 +189,6 @@ def test_file_survives_automatic_rollback_after_failed_install(driver):
     assert read_file(driver) == "precious"
 
 
-@pytest.mark.breakages
 def test_file_survives_rollback_with_history_of_011abee6(driver, tmp_path):
     (tmp_path / "release").mkdir()
     release = released.extract(released.COMMITS[2], tmp_path / "release")
@@ -202,7 +200,6 @@ def test_file_survives_rollback_with_history_of_011abee6(driver, tmp_path):
     assert read_file(driver) == "precious"
 
 
-@pytest.mark.breakages
 def test_working_revision_survives_eleven_failures(driver):
     driver.deploy({"image": {"tag": "good"}})
     for number in range(11):
@@ -215,7 +212,6 @@ def test_working_revision_survives_eleven_failures(driver):
     assert driver.helm_rollback(1)
 
 
-@pytest.mark.breakages
 def test_helm_stops_if_chart_drops_claim_after_plan(driver):
     """The hook of an earlier release, or another operator, can change what a template looks up."""
     claim = json.dumps(next(create_objects(["data"], None)))
@@ -230,7 +226,6 @@ def test_helm_stops_if_chart_drops_claim_after_plan(driver):
     assert driver.kubectl("get", "pvc", "-oname").split() == ["persistentvolumeclaim/data"]
 
 
-@pytest.mark.breakages
 def test_no_sequence_loses_data_that_no_plan_names(lab, each_helm, namespace, tmp_path):
     name = namespace(lab.names[0])
     names = (f"{name}-{number}" for number in count())

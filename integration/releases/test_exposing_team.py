@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from expose.accounts import EXAMPLE, use_exposer
 
-pytestmark = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 
 
 @pytest.mark.usefixtures("federated")

@@ -42,7 +42,6 @@ def test_real_errors_fail_gate(shop, traffic):
     assert shop.read_versions() == ["v1", "v1"]
 
 
-@pytest.mark.breakages
 @pytest.mark.usefixtures("each_helm")
 def test_running_release_is_exposed_and_upgraded_without_failed_request(shop, traffic):
     shop.deploy("v1", "--parallel=2")
@@ -53,7 +52,6 @@ def test_running_release_is_exposed_and_upgraded_without_failed_request(shop, tr
     assert figures["answered_by"].keys() == set(shop.lab.names)
 
 
-@pytest.mark.breakages
 def test_signals_during_gate_fail_no_request(shop, traffic):
     shop.deploy("v1", "--parallel=2", **GATED)
     with traffic() as figures:
@@ -65,7 +63,6 @@ def test_signals_during_gate_fail_no_request(shop, traffic):
     assert (shop.read_versions(), figures["failed"]) == (["v2", "v2"], 0), figures
 
 
-@pytest.mark.breakages
 def test_blue_green_switches_and_returns_without_failed_request(shop, traffic):
     shop.deploy("v1", "--parallel=2", **GATED)
     shop.lab.meshkit("drain", shop.lab.names[1], "backend", "--yes")

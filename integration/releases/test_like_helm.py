@@ -9,7 +9,7 @@ import uuid
 import pytest
 from releases.twins import GUARD, WIDGET, Twins, create_crd, create_hook, create_map, create_workload
 
-long = pytest.mark.breakages
+pytestmark = pytest.mark.lab
 
 RELEASE = (
     create_map(
@@ -65,7 +65,6 @@ def test_templates_see_same_release_and_cluster(twins):
     assert plan["warnings"] == []
 
 
-@long
 @pytest.mark.parametrize("command", ["uninstall app --keep-history", "uninstall app", "rollback app 1"])
 def test_templates_see_same_release_after_helm_command(twins, command):
     twins.write({"release": RELEASE})
@@ -75,7 +74,6 @@ def test_templates_see_same_release_after_helm_command(twins, command):
     twins.deploy("--set=v=2")
 
 
-@long
 def test_failed_install_continues_as_upgrade(twins):
     twins.write({"release": RELEASE, "hook": create_hook("post-install", "exit 1")})
     done = twins.meshkit(check=False)
@@ -84,7 +82,6 @@ def test_failed_install_continues_as_upgrade(twins):
     assert "+ configmap/revision-2-false-true" in list_differences(twins.deploy())
 
 
-@long
 def test_chart_sees_its_own_crds_only_in_install(twins):
     files = {"crds/widget.yaml": create_crd(), "guard": GUARD, "widget": WIDGET}
     twins.write(files)
@@ -98,7 +95,6 @@ def test_chart_sees_its_own_crds_only_in_install(twins):
     assert "no kind Gadget" in twins.refuse()
 
 
-@long
 @pytest.mark.parametrize("is_enabled", [True, False])
 def test_subchart_installs_crds_only_if_enabled(twins, is_enabled):
     twins.write(SUBCHART)
@@ -106,7 +102,6 @@ def test_subchart_installs_crds_only_if_enabled(twins, is_enabled):
     assert (NEW_CRD.format(twins.ours) in lines, "+ widget/one" in lines) == (is_enabled, is_enabled)
 
 
-@long
 def test_existing_crd_of_someone_else_stays(twins):
     twins.create(create_crd())
     twins.write({"crds/widget.yaml": create_crd(), "widget": WIDGET})
@@ -115,7 +110,6 @@ def test_existing_crd_of_someone_else_stays(twins):
     assert "is not a part of release app" in twins.refuse()
 
 
-@long
 def test_helm_decides_if_chart_looks_up_its_own_crd(twins):
     found = 'lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" "widgets.OWN.example"'
     guard = "{{ if not (" + found + ') }}{{ fail "no CRD" }}{{ end }}'
@@ -125,7 +119,6 @@ def test_helm_decides_if_chart_looks_up_its_own_crd(twins):
     assert twins.read_objects(twins.ours, "app") == twins.read_objects(twins.theirs, "app") == [WIDGET]
 
 
-@long
 def test_release_sees_crds_of_its_needs(twins):
     twins.write({"crd": create_crd()}, "base")
     twins.write({"guard": GUARD, "widget": WIDGET})
@@ -133,7 +126,6 @@ def test_release_sees_crds_of_its_needs(twins):
     assert list_differences(first) == list_differences(last) == ["+ widget/one"]
 
 
-@long
 def test_release_looks_up_objects_of_its_needs(twins):
     found = '(lookup "v1" "ConfigMap" .Release.Namespace "base").metadata'
     twins.write({"map": create_map("base")}, "base")
@@ -143,7 +135,6 @@ def test_release_looks_up_objects_of_its_needs(twins):
     assert (list_differences(last), last["warnings"]) == (["+ configmap/after-base"], [])
 
 
-@long
 def test_unchanged_chart_follows_cluster(twins):
     count = create_map("count", secrets='{{ len (lookup "v1" "Secret" .Release.Namespace "new") }}')
     twins.write({"widget": IF_SERVED, "count": count})
@@ -155,7 +146,6 @@ def test_unchanged_chart_follows_cluster(twins):
     assert list_differences(twins.deploy(own=["--new-revision"]))
 
 
-@long
 @pytest.mark.parametrize(
     ("files", "text"),
     [
@@ -172,7 +162,6 @@ def test_dry_run_fails_where_helm_does(twins, files, text):
     assert text in twins.refuse()
 
 
-@long
 def test_dry_run_finds_immutable_field_and_invalid_custom_resource(twins):
     twins.create(create_crd())
     twins.write({"pods": create_workload("StatefulSet", replicas=0, serviceName="a")})
@@ -183,7 +172,6 @@ def test_dry_run_finds_immutable_field_and_invalid_custom_resource(twins):
     assert "spec.size" in twins.refuse()
 
 
-@long
 @pytest.mark.parametrize(
     ("manifest", "text"),
     [
@@ -198,7 +186,6 @@ def test_dry_run_fails_before_namespace_exists(twins, manifest, text):
     assert text in done.stderr
 
 
-@long
 def test_plan_shows_unknown_fields_of_new_and_changed_objects(twins):
     for field in ("volumeMount", "enviroment"):
         twins.write({"pods": create_workload("Deployment", container={field: []}, replicas=0)})
@@ -206,7 +193,6 @@ def test_plan_shows_unknown_fields_of_new_and_changed_objects(twins):
         assert plan["warnings"] == [f'deployment/app: unknown field "spec.template.spec.containers[0].{field}"']
 
 
-@long
 def test_long_number_is_integer_unless_chart_needs_text(twins):
     schema = {"properties": {"user": {"type": "integer"}}}
     twins.write({"values.schema.json": schema, "map": create_map('user-{{ printf "%d" .Values.user }}')})
@@ -216,14 +202,12 @@ def test_long_number_is_integer_unless_chart_needs_text(twins):
     assert '"action": "none"' in twins.meshkit("--set=tag=20261227").stdout
 
 
-@long
 def test_values_file_keeps_its_text_without_placeholders(twins, tmp_path):
     (file := tmp_path / "values.yaml").write_text("v: 1\nv: ${env.HOME} ${cluster.name} $${env.X} ${env.PORT:5432}")
     twins.write({"map": create_map("sum-{{ adler32sum .Values.v }}")})
     assert twins.deploy(f"--values={file}", own=["--no-placeholders"])["warnings"] == []
 
 
-@long
 def test_hook_may_fail_until_limit_of_its_job(twins):
     script = "echo >> /tries/all; test $(wc -l < /tries/all) -ge 5"
     mounts = {"volumeMounts": [{"name": "tries", "mountPath": "/tries"}]}
@@ -233,7 +217,6 @@ def test_hook_may_fail_until_limit_of_its_job(twins):
     twins.deploy()
 
 
-@long
 @pytest.mark.parametrize("wait", ["helm", "none"])
 def test_workload_that_waits_for_person_deploys_and_rolls_back(twins, wait):
     sealed = create_workload("StatefulSet", container=PROBE, updateStrategy={"type": "OnDelete"})
@@ -244,7 +227,6 @@ def test_workload_that_waits_for_person_deploys_and_rolls_back(twins, wait):
     assert twins.read_objects(twins.ours, "app")[0]["metadata"]["labels"] == {"value": "1"}
 
 
-@long
 def test_last_hook_runs_after_pods_are_ready_if_helm_waits(twins):
     pods = create_workload("Deployment", "sleep 5; touch /tmp/ready; sleep 3600", PROBE)
     twins.write({"pods": pods, "hook": create_hook("post-install", "true")})

@@ -26,7 +26,6 @@ def test_invalid_object_in_last_cluster_changes_nothing(shop, values, text):
     assert shop.read_versions() == ["", ""]
 
 
-@pytest.mark.breakages
 def test_service_with_own_node_port_can_change(single):
     for port in (80, 81):
         spec = {"type": "NodePort", "ports": [{"port": port, "nodePort": 30017}]}
@@ -35,7 +34,6 @@ def test_service_with_own_node_port_can_change(single):
     assert single.kubectl("get", "service/fixed", "-ojsonpath={..port}") == "81"
 
 
-@pytest.mark.breakages
 def test_failed_check_in_last_wave_rolls_back_only_its_release(shop):
     first, second = shop.lab.names
     keys = {"rollout": {"waves": [[second], ["*"]], "onFailure": "rollback"}, "checks": [{"contains": "v"}]}
@@ -49,7 +47,6 @@ def test_failed_check_in_last_wave_rolls_back_only_its_release(shop):
     assert shop.run("status").count("up to date") == 3
 
 
-@pytest.mark.breakages
 @pytest.mark.usefixtures("each_helm")
 def test_failed_hook_shows_its_log_without_random_secret(single):
     hook = create_hook('echo "no table for $PASSWORD"; exit 3')
@@ -63,7 +60,6 @@ def test_failed_hook_shows_its_log_without_random_secret(single):
     assert "c4nary" not in said
 
 
-@pytest.mark.breakages
 @pytest.mark.usefixtures("each_helm")
 def test_helm_tests_decide(single):
     (single.folder / "backend/templates/tests/test-connection.yaml").unlink()
@@ -74,7 +70,6 @@ def test_helm_tests_decide(single):
     assert "upgraded in" in single.deploy("v1", helmTests=True, values={"code": 0})
 
 
-@pytest.mark.breakages
 def test_pod_without_probe_that_crashes_after_start_fails(single):
     template = pod("worker", "sleep 1; echo no queue; exit 1")
     spec = {"selector": {"matchLabels": {"app": "worker"}}, "template": {k: template[k] for k in ("metadata", "spec")}}
@@ -82,7 +77,6 @@ def test_pod_without_probe_that_crashes_after_start_fails(single):
     assert "no queue" in single.deploy("v1", code=1, values={"replicaCount": 0})
 
 
-@pytest.mark.breakages
 def test_other_machine_continues_after_kill_during_hook(single, tmp_path):
     single.add_template(create_hook("sleep {{ .Values.seconds }}"))
     arguments = single.write("v1", values={"seconds": 3600})
@@ -93,7 +87,6 @@ def test_other_machine_continues_after_kill_during_hook(single, tmp_path):
     assert "up to date" in single.run("status")
 
 
-@pytest.mark.breakages
 def test_adopted_release_returns_to_its_earlier_revision(single, each_helm):
     install = [each_helm, "install", "backend", str(single.folder / "backend"), "--set=replicaCount=0"]
     single.lab._run([*install, "--kube-context", single.lab.names[0], "-n", single.namespace], check=True)
@@ -103,7 +96,6 @@ def test_adopted_release_returns_to_its_earlier_revision(single, each_helm):
     assert single.kubectl("get", "deploy/backend", "-ojsonpath={.spec.replicas}") == "0"
 
 
-@pytest.mark.breakages
 @pytest.mark.parametrize("has_federation", [True, False])
 def test_placement_measures_latency(shop, federated, has_federation, tmp_path):
     first, second = federated.names

@@ -61,7 +61,6 @@ def test_role_is_enough_for_whole_life_of_release(team):
     assert not team.kubectl("get", "deployments,services,secrets", "-oname")
 
 
-@pytest.mark.breakages
 def test_cron_job_heals_drift(single):
     archive = build_image(single.folder)
     single.lab.meshkit("lab", "load", str(archive), f"--cluster={single.lab.names[0]}")

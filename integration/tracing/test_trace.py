@@ -95,7 +95,6 @@ def test_doctor_finds_no_issues_in_healthy_federation(world: World) -> None:
     }
 
 
-@pytest.mark.breakages
 def test_doctor_finds_several_issues(world: World) -> None:
     """The reported issues are sorted by severity."""
     dc = world.destination.datacenter
@@ -111,7 +110,6 @@ def test_doctor_finds_several_issues(world: World) -> None:
     assert seen["exit_code"] == 1
 
 
-@pytest.mark.breakages
 @pytest.mark.parametrize("breakage", BREAKAGES, ids=lambda breakage: breakage.name)
 def test_trace_names_cause(world: World, breakage: Breakage) -> None:
     """The trace reports the expected cause. After the breakage is repaired, requests succeed again."""

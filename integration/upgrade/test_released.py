@@ -47,12 +47,7 @@ class Earlier:
         return "--ca-passphrase-file", str(self.backup.with_name("passphrase"))
 
 
-@pytest.fixture(
-    params=[
-        pytest.param(commit, id=commit[:8], marks=() if commit == COMMITS[-1] else pytest.mark.breakages)
-        for commit in COMMITS
-    ]
-)
+@pytest.fixture(params=COMMITS, ids=lambda commit: commit[:8])
 def earlier(
     request: pytest.FixtureRequest, unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Earlier]:

@@ -19,7 +19,7 @@ from federation.mesh import NAMESPACE, Mesh
 from meshkit.consul.upgrades import get_series
 from meshkit.lab import images
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander"), pytest.mark.breakages]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 
 OLD = CONSUL_VERSION
 NEW = f"{get_series(OLD)}.98"

@@ -1,0 +1,86 @@
+"""A pytest plugin that assigns each test to a command of scripts/test, as suites.toml describes."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+import pytest
+
+FILE = Path(__file__).with_suffix(".toml")
+TABLES = tomllib.loads(FILE.read_text(encoding="utf-8"))
+LAB_ENTRIES = tuple(entry for entries in TABLES["lab"].values() for entry in entries)
+AREAS = {name: area["tests"] for name, area in TABLES["areas"].items()}
+
+DEFAULT = "default"
+LAB = "lab"
+UNITS = "units"
+"""The area that repeats the unit tests of the default suite with more input."""
+
+OFFICIAL = "official"
+"""The suite of scripts/test-official."""
+
+CLUSTER_FIXTURES = {"lab", "zoned"}
+LONG_TIMEOUT_S = 1800
+"""Time limit of a test outside the default suite, with its fixtures. pyproject.toml has the limit of the others."""
+
+
+def find_suite(test_id: str, marks: Collection[str]) -> str | None:
+    """Return the name of the suite that runs a test, or None."""
+    if OFFICIAL in marks:
+        return OFFICIAL
+    if "lab" not in marks and "long" not in marks:
+        return DEFAULT
+    if test_id.startswith(LAB_ENTRIES):
+        return LAB
+    matches = {entry: name for name, entries in AREAS.items() for entry in entries if test_id.startswith(entry)}
+    return matches[max(matches, key=len)] if matches else None
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the option with which scripts/test selects its tests."""
+    parser.addoption("--suite", choices=[DEFAULT, LAB, *AREAS], help="run only the tests of this suite or area")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Save the time for importing modules that have no test of the selected area."""
+    entries = AREAS.get(config.option.suite)
+    if entries is None or not collection_path.is_file():
+        return None
+    path = collection_path.relative_to(config.rootpath).as_posix()
+    return None if any(path.startswith(entry.partition("::")[0]) for entry in entries) else True
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m and -k select tests
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Set the time limits, and keep the tests of the selected suite. Fail if a test belongs to no suite."""
+    suites = {}
+    for item in items:
+        if CLUSTER_FIXTURES & set(getattr(item, "fixturenames", ())):
+            item.add_marker("lab")
+        suite = find_suite(item.nodeid, {mark.name for mark in item.iter_markers()})
+        if config.option.suite == UNITS and item.nodeid.startswith(tuple(AREAS[UNITS])):
+            suite = UNITS
+        if suite != DEFAULT:
+            item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
+        suites[item] = suite
+    if config.option.suite is None:
+        return
+    _check_assigned([item.nodeid for item in items if suites[item] is None])
+    if config.option.suite == LAB:
+        _check_entries([item.nodeid for item in items if suites[item] == LAB])
+    config.hook.pytest_deselected(items=[item for item in items if suites[item] != config.option.suite])
+    items[:] = [item for item in items if suites[item] == config.option.suite]
+
+
+def _check_assigned(unassigned: Sequence[str]) -> None:
+    if unassigned:
+        raise pytest.UsageError(f"no command runs these tests; add them to {FILE.name}: {', '.join(unassigned)}")
+
+
+def _check_entries(test_ids: Sequence[str]) -> None:
+    """Fail if an entry selects nothing, because a renamed test would otherwise move to its area unnoticed."""
+    unused = [entry for entry in LAB_ENTRIES if not any(test_id.startswith(entry) for test_id in test_ids)]
+    if unused:
+        raise pytest.UsageError(f"these entries of {FILE.name} match no test of the lab: {', '.join(unused)}")
