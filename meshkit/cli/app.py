@@ -62,7 +62,7 @@ GROUPS = {
     },
     "Maintain the mesh": {
         "upgrade": "Upgrade Consul, one datacenter after the other.",
-        "rotate": "Replace secrets without interrupting traffic.",
+        "rotate": "Replace keys, tokens and certificates while the mesh is in use.",
         "backup": "Save the data of all datacenters in an encrypted file.",
         "restore": "Restore Consul's data from a backup.",
         "recover": "Re-create a lost datacenter in a new cluster.",

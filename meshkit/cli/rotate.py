@@ -1,4 +1,4 @@
-"""``meshkit rotate``: replace secrets without interrupting traffic."""
+"""``meshkit rotate``: replace secrets while the mesh is in use."""
 
 from __future__ import annotations
 
@@ -36,7 +36,11 @@ def rotate(
     execution: ExecutionOptions,
     federation: ExistingFederation,
 ) -> None:
-    """Replace secrets of the federation without interrupting traffic.
+    """Replace secrets of the federation while the mesh is in use.
+
+    Short requests continue, but long connections can end. The rotation of tokens replaces the mesh gateways, which ends
+    the streams and other open connections between datacenters. With the official chart, so does the rotation of ca. The
+    rotations of tokens and mesh-ca also make sidecars drain their connections.
 
     Without --if-due, the command changes nothing if a datacenter is unreachable or unhealthy. If a rotation is
     interrupted, run the command again to finish it. Without a terminal, the command asks for no confirmation.
