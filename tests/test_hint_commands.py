@@ -113,7 +113,7 @@ def test_meshkit_commands_parse_with_options_of_run() -> None:
     invocation.get().federation = "prod"
     completed = {command: hints.complete(command) for command in commands}
     accepting = {command for command in commands if not _find_meshkit_problem(f"{command} --federation prod")}
-    excepted = re.compile(r"--federation|--help|(federate|render).* -f |^meshkit (demo|deploy|init) ")
+    excepted = re.compile(r"--federation|--help|(federate|render).* -f |^meshkit (demo|deploy|init)\b")
 
     assert [command for command in completed.values() if _find_meshkit_problem(command)] == []
     assert [command for command in accepting if completed[command] == command and not excepted.search(command)] == []

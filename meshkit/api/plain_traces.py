@@ -15,6 +15,7 @@ from meshkit.config import duration
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.federation.caller import Caller
 from meshkit.federation.desired import lookup
+from meshkit.federation.desired.discover import IncompleteSearchError
 from meshkit.federation.desired.lookup import FederationChoice
 from meshkit.federation.state.state_directory import State
 from meshkit.files import inputs as input_files
@@ -126,8 +127,9 @@ def trace_any(  # noqa: PLR0913 - the options of the command
 def _require_federation(caller: Caller, choice: FederationChoice) -> tuple[Federation, State]:
     try:
         return choice.find(caller, partial=True)
-    except UsageError as error:
-        if error.code == "state_unavailable" and not choice.name:
+    except (UsageError, IncompleteSearchError) as error:
+        is_missing = isinstance(error, IncompleteSearchError) or error.code == "state_unavailable"
+        if is_missing and not choice.name:
             error.add_note("without a federation, name the source as CONTEXT/NAMESPACE/WORKLOAD or as deploy/NAME")
         raise
 

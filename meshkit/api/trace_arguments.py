@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 
-from meshkit.backends.kubeconfig_entries import read_contexts, read_current_context, read_namespace
+from meshkit.backends.kubeconfig_entries import NO_CONTEXTS_HINT, read_contexts, read_current_context, read_namespace
 from meshkit.errors import ForbiddenError, MeshkitError, UsageError
 from meshkit.federation.desired import discover
 from meshkit.federation.desired.lookup import FederationChoice
@@ -114,7 +114,7 @@ def require_context(word: str) -> str:
     names = [entry.name for entry in listed]
     if context not in names:
         near = ", ".join(sorted(difflib.get_close_matches(word, names, 10, cutoff=0)))
-        hint = f"use one of these contexts: {near}" if near else "add the cluster to your kubeconfig"
+        hint = f"use one of these contexts: {near}" if near else NO_CONTEXTS_HINT
         if word.rpartition("/")[0] in names:
             hint = f"leave out the kind, such as deploy/ or svc/: {word}/NAME"
         raise UsageError(f"the kubeconfig has no context {word!r}", hint)
@@ -148,7 +148,7 @@ def _has_federation(contexts: Sequence[str], choice: FederationChoice, datacente
 def _create_context_error(source: str, destination: str, namespace: str) -> UsageError:
     names = [entry.name for entry in read_contexts(strict=True)]
     if not names:
-        return UsageError("the kubeconfig has no context", hint="add the cluster to your kubeconfig")
+        return UsageError("the kubeconfig has no context", hint=NO_CONTEXTS_HINT)
     options = shlex.join([*(["-n", namespace] if namespace else []), "--context", names[0]])
     hint = f"name the source's context, as in: meshkit trace {source} {shlex.quote(destination)} {options}"
     return UsageError("the kubeconfig has no current context", hint)

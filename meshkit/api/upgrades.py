@@ -7,7 +7,7 @@ from pathlib import Path
 
 from meshkit.api.results import Result
 from meshkit.deploy import chart_files
-from meshkit.errors import PULL_CHART, UsageError
+from meshkit.errors import UsageError
 from meshkit.federation import lock
 from meshkit.federation.backup import create
 from meshkit.federation.caller import Caller
@@ -52,15 +52,17 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
 def find_target(context: Context, consul: str, version: str, path: str) -> UpgradeTarget:
     """Return the version to upgrade to."""
     federation = context.federation
-    if not path:
+    kind = consul_chart.find_kind(path, Path.cwd())
+    if kind and kind != federation.chart:
+        raise UsageError(
+            f"the federation's chart is {federation.chart} and can't be changed to {kind}", hint="remove --chart"
+        )
+    if kind or not path:
         return upgrade_target.resolve_target(context, consul, version, "")
     try:
         found = consul_chart.read_chart(path, Path.cwd())
     except chart_files.UnusableError as error:
-        raise UsageError(
-            f"--chart: {error}",
-            hint=f"download the chart: {PULL_CHART}",
-        ) from error
+        raise UsageError(f"--chart: {error}", hint=consul_chart.create_hint(path, Path.cwd())) from error
     if version and version != found.version:
         raise UsageError(f"{path} has version {found.version}, not {version}", hint="remove --chart-version")
     if found.kind != federation.chart:

@@ -16,6 +16,7 @@ from meshkit.backends import proxy
 from meshkit.backends.api_server import ApiServer, Endpoint
 from meshkit.backends.credential_plugin import PluginLogin
 from meshkit.backends.credentials import Login, StaticLogin, check_header, create_entry_error, encode_basic, read_data
+from meshkit.backends.kubeconfig_entries import NO_CONTEXTS_HINT
 from meshkit.backends.kubeconfig_files import Entry, get_changes, get_paths, merge
 from meshkit.backends.oidc import OidcLogin
 from meshkit.errors import UsageError
@@ -45,7 +46,7 @@ def _find_entries(context: str, files: str) -> tuple[Entry, Entry]:
         raise UsageError(merged.errors[0].text, hint=merged.errors[0].hint)  # threads must not share an exception
     if not merged.contexts:
         text = f"found no contexts in {', '.join(get_paths(files))}"
-        raise UsageError(text, hint="set KUBECONFIG to a file that works with kubectl")
+        raise UsageError(text, hint=NO_CONTEXTS_HINT)
     if context not in merged.contexts:
         hint = f"use one of these contexts: {', '.join(sorted(merged.contexts))}"
         raise UsageError(f"the kubeconfig has no context {context!r}", hint=hint)

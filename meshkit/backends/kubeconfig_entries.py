@@ -7,6 +7,11 @@ from dataclasses import dataclass
 
 from meshkit.backends.kubeconfig_files import Entry, merge
 
+NO_CONTEXTS_HINT = (
+    "set KUBECONFIG to a file that works with kubectl. If you have no clusters yet, create them with meshkit up, "
+    "or try meshkit on this machine: meshkit demo"
+)
+
 _PASSWORD_OR_QUERY = re.compile(r"(?:(?<=://)|^(?!\w+://)).*@|[?#].*", re.DOTALL)
 
 

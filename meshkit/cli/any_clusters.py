@@ -61,9 +61,9 @@ class AnyClusters(ExistingFederation):
         if self.contexts:
             choice = ClusterChoice(self.contexts, (), self.namespace)
             return None if choice.is_federation(partial=partial) else choice
-        if lookup.find(""):
+        if named:
+            return None if lookup.find("") else ClusterChoice(named, (), self.namespace)
+        if lookup.find_everywhere("", note="without a federation, select any clusters with --context or --tag"):
             return None
-        if not named:
-            hint = "select any clusters with --context or --tag. To list your clusters, run: meshkit discover"
-            raise UsageError("found no federation, and no clusters are selected", hint=hint)
-        return ClusterChoice(named, (), self.namespace)
+        hint = "select any clusters with --context or --tag. To list your clusters, run: meshkit discover"
+        raise UsageError("found no federation, and no clusters are selected", hint=hint)

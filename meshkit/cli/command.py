@@ -15,6 +15,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.models import CommandFunctionType
 
+from meshkit.cli import mistakes
 from meshkit.compatibility import command_line
 from meshkit.errors import UsageError
 
@@ -33,6 +34,18 @@ class Command(TyperCommand):
     def get_params(self, ctx: Any) -> Any:
         """Return the command's parameters and the shared options."""
         return _add_shared(ctx, super().get_params(ctx))
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Parse the arguments, and raise UsageError for common mistakes."""
+        try:
+            rest = super().parse_args(ctx, list(args))  # the parser empties its list
+        except typer.TyperException:
+            if not any(param.param_type_name == "argument" for param in self.params):
+                mistakes.check_file(ctx, mistakes.list_arguments(ctx, args))
+            raise
+        if not ctx.resilient_parsing:
+            mistakes.check_clusters(ctx)
+        return rest
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         """Return the usage line without the command's name."""
@@ -57,13 +70,24 @@ class Group(TyperGroup):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. Without arguments, print the help if a subcommand is required."""
-        if ctx.parent is None and not ctx.resilient_parsing:
+        if ctx.resilient_parsing:
+            return list(super().parse_args(ctx, args))
+        if ctx.parent is None:
             notify = command_line.create_notifier(partial(typer.echo, err=True))
             args = command_line.translate(args, partial(_get_options, ctx), notify)
-        if not args and not self.invoke_without_command and not ctx.resilient_parsing:
+            ctx.meta[mistakes.WORDS] = tuple(args)
+        if not args and not self.invoke_without_command:
             typer.echo(ctx.get_help())
             ctx.exit()
-        return list(super().parse_args(ctx, args))
+        try:
+            rest = list(super().parse_args(ctx, list(args)))  # the parser empties its list
+        except typer.TyperException:
+            mistakes.check_option_order(ctx, args)
+            raise
+        if _has_options(ctx):
+            mistakes.check_option_order(ctx, args)
+            mistakes.check_clusters(ctx)
+        return rest
 
     def list_commands(self, ctx: Any) -> list[str]:
         """Return the subcommands in the order in which they were added. Typer would list nested groups last."""
@@ -72,8 +96,10 @@ class Group(TyperGroup):
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         """Find the subcommand. Raise UsageError if options precede it, because Typer would ignore them."""
+        if args[0] not in self.commands and not ctx.resilient_parsing:
+            mistakes.check_command(ctx, args)
         found = super().resolve_command(ctx, args)
-        if any(getattr(ctx.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in ctx.params):
+        if _has_options(ctx):
             raise UsageError(
                 f"options must follow the subcommand {args[0]}", hint=f"see {ctx.command_path} {args[0]} --help"
             )
@@ -88,10 +114,15 @@ class Group(TyperGroup):
 class DefaultGroup(Group):
     """A group that runs its first subcommand if the first argument is not a subcommand."""
 
+    @property
+    def default_command(self) -> str:
+        """Return the name of the first subcommand."""
+        return next(iter(self.commands))
+
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments. Insert the first subcommand if the subcommand is missing."""
         if args and args[0] not in (*self.commands, *ctx.help_option_names) and not self._is_misspelled(args):
-            args = [next(iter(self.commands)), *args]
+            args = [self.default_command, *args]
         return super().parse_args(ctx, args)
 
     def _is_misspelled(self, args: list[str]) -> bool:
@@ -121,8 +152,12 @@ def _get_options(ctx: Any, path: Sequence[str]) -> dict[str, int]:
     for name in path:
         command = ctx.command.get_command(ctx, name)
         ctx = command.context_class(command, info_name=name, parent=ctx)
-    options = [param for param in ctx.command.get_params(ctx) if param.param_type_name == "option"]
-    return {name: 0 if each.is_flag else each.nargs for each in options for name in (*each.opts, *each.secondary_opts)}
+    return mistakes.list_options(ctx)
+
+
+def _has_options(ctx: Any) -> bool:
+    """Return whether the command line has options of the context's command, except the shared ones."""
+    return any(getattr(ctx.get_parameter_source(name), "name", "") == "COMMANDLINE" for name in ctx.params)
 
 
 def _expand_before(add: Callable[[Any], Any]) -> Callable[[CommandFunctionType], CommandFunctionType]:

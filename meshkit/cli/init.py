@@ -6,11 +6,13 @@ from typing import Annotated
 
 import typer
 
-from meshkit.cli import completion
+from meshkit.cli import completion, console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
 
 app = App()
+
+EXAMPLE_CLUSTERS = ("aks", "eks")
 
 
 @app.command()
@@ -28,7 +30,8 @@ def init(
 ) -> None:
     """Print a mesh.yaml with comments for new clusters.
 
-    Without clusters, print the mesh.yaml of the existing federation. It contains your Helm values.
+    Without clusters, print the mesh.yaml of the existing federation. It contains your Helm values. If you have no
+    federation, print a template with the example clusters aks and eks.
 
     \b
     Examples:
@@ -36,10 +39,15 @@ def init(
       meshkit init > mesh.yaml      # an existing federation
       meshkit federate -f mesh.yaml
     """
+    from meshkit.federation.desired import lookup
     from meshkit.federation.mesh_yaml.template import dump, template
     from meshkit.fleet.contexts import find_context
 
-    if not clusters:
+    note = "to print a template instead, name its clusters: meshkit init aks eks"
+    if clusters:
+        typer.echo(template(clusters, find_context), nl=False)
+    elif federation.name or federation.contexts or lookup.find_everywhere("", note=note):
         typer.echo(dump(federation.find()[0]), nl=False)
-        return
-    typer.echo(template(clusters, find_context), nl=False)
+    else:
+        typer.echo(template(EXAMPLE_CLUSTERS), nl=False)
+        console.say("found no federation, so this is a template. Replace aks and eks with your kubeconfig contexts")

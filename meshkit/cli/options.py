@@ -129,7 +129,7 @@ class FederationSettings:
         str,
         typer.Option(
             metavar="hashicorp|light|PATH",
-            help="Consul chart: hashicorp (official), light (meshkit's small chart), or the path of a directory or "
+            help="Consul chart: hashicorp (or official), light (meshkit's small chart), or the path of a directory or "
             ".tgz file (default: light for lab clusters, otherwise hashicorp).",
         ),
     ] = ""

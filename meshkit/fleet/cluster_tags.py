@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.backends.kubeconfig_entries import read_contexts
+from meshkit.backends.kubeconfig_entries import NO_CONTEXTS_HINT, read_contexts
 from meshkit.config import tags
 from meshkit.errors import ForbiddenError, UsageError
 from meshkit.fleet.contexts import find_platform
@@ -26,7 +26,7 @@ def list_candidates() -> list[Candidate]:
     """Return all kubeconfig contexts with their tags from tags.yaml, without connecting. Raise UsageError for none."""
     listed = read_contexts(strict=True)
     if not listed:
-        raise UsageError("found no kubeconfig context", hint="check your kubeconfig: kubectl config get-contexts")
+        raise UsageError("found no kubeconfig context", hint=NO_CONTEXTS_HINT)
     own = tags.load()
     return [Candidate(e.name, e.file, e.server, find_platform(e), tags=own.get(e.name, {})) for e in listed]
 

@@ -36,7 +36,8 @@ def complete(hint: str) -> str:
 
     def complete_meshkit(found: re.Match[str]) -> str:
         federation = f" --federation {selection.federation}" if selection.federation and _can_select(found) else ""
-        return f"{state}meshkit{kubeconfig} {found['name']}{federation}"
+        files = "" if "--kubeconfig" in found["rest"] else kubeconfig
+        return f"{state}meshkit{files} {found['name']}{federation}"
 
     return _CLIENT.sub(lambda found: found[0] + kubeconfig, _MESHKIT.sub(complete_meshkit, hint))
 

@@ -87,7 +87,6 @@ def test_federate_reads_mesh_yaml(meshkit: Meshkit, world: FakeFederation, tmp_p
     ("arguments", "error"),
     [
         pytest.param(["aks"], "a federation needs at least two clusters", id="a single context"),
-        pytest.param([], "a federation needs at least two clusters", id="no context"),
         pytest.param(["aks", "aks"], "cluster aks is given twice", id="a duplicate context"),
         pytest.param(["aks", "a.b=eks"], "a.b", id="a datacenter name with a dot"),
         pytest.param(["aks", "EKS=eks"], "EKS", id="a datacenter name in upper case"),

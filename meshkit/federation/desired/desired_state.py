@@ -33,7 +33,7 @@ class DesiredState:
 def read(caller: Caller, clusters: Sequence[str], file: str, name: str, options: Mapping[str, Any]) -> DesiredState:
     """Return the desired state. Without clusters and a file, return the state of the existing federation."""
     if not file:
-        return from_arguments(caller, clusters, name or _choose_name(clusters, options.get("namespace", "")), options)
+        return from_arguments(caller, clusters, _choose_name(name, clusters, options.get("namespace", "")), options)
     if clusters or name or options:
         raise UsageError(
             "--file can't be combined with clusters or options of the federation",
@@ -53,11 +53,13 @@ def from_file(caller: Caller, wanted: Federation, file: str) -> DesiredState:
     return DesiredState(federation, state, frozenset(dc.context for dc in wanted.datacenters))
 
 
-def _choose_name(clusters: Sequence[str], namespace: str) -> str:
-    """Return the federation of all these clusters, without clusters the only federation, or else the default name."""
+def _choose_name(name: str, clusters: Sequence[str], namespace: str) -> str:
+    """Return the given name, the federation of these clusters, without clusters the only one, or the default name."""
     if not clusters:
-        found = lookup.find("", namespace)
-        return found.federation.name if found else DEFAULT_FEDERATION
+        found = lookup.find_everywhere(name, namespace, note="for a new federation, name at least two clusters")
+        return name or (found.federation.name if found else DEFAULT_FEDERATION)
+    if name:
+        return name
     named = [contexts.find_context(cluster.split("=", 1)[-1]) for cluster in clusters]
     return lookup.find_common(named, namespace) or DEFAULT_FEDERATION
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from textwrap import indent
 
 from meshkit.backends.base.kube import Kube
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
@@ -23,6 +24,10 @@ from meshkit.model.federation import Federation
 Markers = dict[str, Marker]
 
 
+class IncompleteSearchError(UnreachableError):
+    """The search found no federation, but an unreachable cluster may belong to one."""
+
+
 def discover(kube: Mapping[str, Kube], namespace: str, *, partial: bool = False) -> FederationIdentity:
     """Return the federation of these contexts with all its datacenters.
 
@@ -35,6 +40,8 @@ def discover(kube: Mapping[str, Kube], namespace: str, *, partial: bool = False)
         if not isinstance(error, UnreachableError):
             raise error
     unmarked = [context for context in kube if context not in markers and context not in errors]
+    if not markers and len(errors) > 1:
+        raise create_search_error("", namespace, errors)
     if not markers or (unmarked and not partial):
         raise next(iter(errors.values()), None) or _create_error(unmarked, namespace)
     if len({marker.federation_id for marker in markers.values()}) > 1:
@@ -63,7 +70,13 @@ def search(
 
     Ignore clusters that can't be read. Datacenters whose clusters were not found have an empty context.
     """
-    markers, errors = read_markers(open_cluster, contexts, namespace)
+    return choose(*read_markers(open_cluster, contexts, namespace), name, federation_id)
+
+
+def choose(
+    markers: Markers, errors: Mapping[str, MeshkitError], name: str, federation_id: str = ""
+) -> FederationIdentity | None:
+    """Return the result of ``search`` for the ConfigMaps and errors of ``read_markers``."""
     named = {
         context: marker
         for context, marker in markers.items()
@@ -76,6 +89,26 @@ def search(
     if newer and not named:
         raise newer[0]
     return _combine(named) if named else None
+
+
+def create_search_error(name: str, namespace: str, errors: Mapping[str, MeshkitError]) -> MeshkitError:
+    """Return the error for a search that found no federation, but couldn't read the clusters of these contexts."""
+    wanted = f"federation {name}" if name else "a federation"
+    lines = (f"{context}: {error.text}\n{indent(error.detail, '  ')}".rstrip() for context, error in errors.items())
+    detail = "\n".join(lines)
+    unreachable = [context for context, error in errors.items() if isinstance(error, UnreachableError)]
+    if unreachable:
+        return IncompleteSearchError(
+            f"can't look for {wanted} in clusters that are unreachable: {', '.join(unreachable)}",
+            hint=f"check your VPN and firewall, then test the connection: {kubectl(unreachable[0])} get nodes",
+            detail=detail,
+        )
+    return UsageError(
+        f"found no federation {name}".rstrip() + " on this machine or in the readable clusters of your kubeconfig",
+        hint=f"log in if necessary, then test your access: {kubectl(next(iter(errors)), namespace)} get configmaps",
+        detail=detail,
+        code="state_unavailable",
+    )
 
 
 def _combine(markers: Markers) -> FederationIdentity:

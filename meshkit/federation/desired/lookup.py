@@ -38,7 +38,7 @@ class FederationChoice:
             clusters = dict(clients.open_clusters(tuple(PlainCluster(context, context) for context in named)))
             found = discover.discover(clusters, self.namespace or DEFAULT_NAMESPACE, partial=partial)
         else:
-            found = find(self.name)
+            found = find_everywhere(self.name)
         if found is None:
             raise UsageError(
                 f"found no federation {self.name}".rstrip() + " on this machine or in the clusters of your kubeconfig",
@@ -66,10 +66,36 @@ def find_common(contexts: Sequence[str], namespace: str) -> str:
 
 def find(name: str, namespace: str = "", contexts: Sequence[str] = ()) -> FederationIdentity | None:
     """Find a federation by name, or the only federation, on this machine or in these contexts (default: all)."""
+    local_name = _choose_local_name(name)
+    return (State(local_name).identity() if local_name else None) or _search(name, namespace, contexts=contexts)
+
+
+def find_everywhere(name: str, namespace: str = "", *, note: str = "") -> FederationIdentity | None:
+    """Find a federation like ``find``, but return None only if all clusters of the kubeconfig could be read.
+
+    Otherwise, raise an error that names the other clusters. ``note`` tells what users without a federation can do.
+    """
+    local_name = _choose_local_name(name)
+    if local_name and (local := State(local_name).identity()):
+        return local
+    namespace = namespace or DEFAULT_NAMESPACE
+    contexts = [entry.name for entry in read_contexts(strict=True)]
+    markers, errors = discover.read_markers(clients.open_unasked, contexts, namespace)
+    found = discover.choose(markers, errors, name)
+    if found is None and errors:
+        error = discover.create_search_error(name, namespace, errors)
+        if note:
+            error.add_note(note)
+        raise error
+    return found
+
+
+def _choose_local_name(name: str) -> str:
+    """Return the name, or else that of the only federation on this machine, or an empty string."""
     names = (name,) if name else state_directory.known()
     if len(names) > 1:
         raise UsageError(f"found several federations: {', '.join(names)}", hint="choose one with --federation NAME")
-    return (State(names[0]).identity() if names else None) or _search(name, namespace, contexts=contexts)
+    return names[0] if names else ""
 
 
 def load(caller: Caller, found: FederationIdentity) -> State:

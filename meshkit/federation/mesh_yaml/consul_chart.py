@@ -5,9 +5,11 @@ The official chart and meshkit's light chart are both named ``consul``. An annot
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +21,9 @@ from meshkit.model.federation import LIGHT_CHART, OFFICIAL_CHART
 
 ANNOTATION = "meshkit.dev/chart"
 """The annotation in the light chart's Chart.yaml, with the value ``light``."""
+
+KINDS = {LIGHT_CHART: LIGHT_CHART, OFFICIAL_CHART: OFFICIAL_CHART, "official": OFFICIAL_CHART}
+"""The kinds of charts by the names that users can write."""
 
 _BY_NAME = ("", LIGHT_CHART, OFFICIAL_CHART)
 _REPOSITORY = re.compile(
@@ -45,6 +50,7 @@ class Chart:
 def choose_chart(data: Mapping[str, Any], folder: Path) -> Chart:
     """Return the chart that a valid document selects."""
     chart = str(data.get("chart") or "")
+    chart = find_kind(chart, folder) or chart
     version = str(data.get("chartVersion") or "")
     if chart not in _BY_NAME:
         return read_chart(chart, folder)
@@ -56,17 +62,35 @@ def choose_chart(data: Mapping[str, Any], folder: Path) -> Chart:
 def problems(data: Mapping[str, Any], folder: Path) -> Iterator[Problem]:
     """Yield the problems of the keys ``chart``, ``chartVersion`` and ``chartRepo``."""
     chart, version, repository = (_text(data, key) for key in ("chart", "chartVersion", "chartRepo"))
+    chart = find_kind(chart, folder) or chart
     found = Chart(chart)
     if chart not in _BY_NAME:
         try:
             found = read_chart(chart, folder)
         except UnusableError as error:
-            yield Problem(("chart",), str(error), f"download the chart: {PULL_CHART}")
+            yield Problem(("chart",), str(error), create_hint(chart, folder))
             return
         if found.kind == OFFICIAL_CHART and not official.find_known_version(found.version):
             text = f"{chart} contains the official chart {found.version}, which meshkit does not support"
             yield Problem(("chart",), text, _VERSION_HINT.format(official.format_versions()))
     yield from _check_source(found, version, repository)
+
+
+def find_kind(name: str, folder: Path) -> str:
+    """Return the kind of chart with this name, or an empty string if it is unknown or ``folder`` has such a chart."""
+    path = folder / name
+    is_path = any(map(os.path.isfile, (path, path / "Chart.yaml")))  # Path.is_file can raise PermissionError
+    return "" if is_path else KINDS.get(name, "")
+
+
+def create_hint(text: str, folder: Path) -> str:
+    """Return the hint for a text that is neither the name nor the path of a usable chart."""
+    if not os.path.lexists(folder / text):
+        if similar := get_close_matches(text.lower(), KINDS, n=1):
+            return f"use the chart {KINDS[similar[0]]}"
+        if re.fullmatch(r"[\w-]+", text):
+            return "use hashicorp for the official chart, or light for meshkit's small chart"
+    return f"correct the path, or download the chart: {PULL_CHART.replace('VERSION', official.DEFAULT)}"
 
 
 def _check_source(found: Chart, version: str, repository: str) -> Iterator[Problem]:

@@ -14,7 +14,7 @@ CAUSES = Causes[ExposedEvidence]("source sidecar")
     "proxies_lose_data",
     "an exposure's proxies are from a release that loses data",
     symptom="TCP responses can end early without an error, and a few paused readers can stop all ports",
-    evidence="a ready proxy runs the program of commit 011abee6, or reports that another pod of its namespace does",
+    evidence="a ready proxy runs the program of meshkit 0.1.0, or reports that another pod of its namespace does",
     fix="update the mesh gateways and the proxies of all exposures: meshkit federate",
 )
 def _detect_old(evidence: ExposedEvidence) -> Detections:
