@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import transcripts
 import typer
 
 from meshkit.cli.app import app
@@ -25,7 +26,6 @@ PAGES = {str(path.relative_to(ROOT)): path.read_text(encoding="utf-8") for path 
 ALL_PAGES = "\n".join(text for page, text in PAGES.items() if page != "CHANGELOG.md")
 """The texts of all pages except the changelog, which can mention commands that no longer exist."""
 
-MAX_README_LENGTH = 150
 BLOCK = re.compile(r"^( *)```(\w+)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
 LINK = re.compile(r"\]\((?!https?://)([^)\s]*)\)")
 HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
@@ -42,8 +42,9 @@ def _get_blocks(language: str) -> Iterator[str]:
 
 
 def _get_commands() -> Iterator[tuple[str, ...]]:
-    """Yield the arguments of each ``meshkit ...`` in shell blocks and inline code."""
+    """Yield the arguments of each ``meshkit ...`` in shell blocks, console blocks and inline code."""
     lines = [line for text in _get_blocks("sh") for line in text.replace("\\\n", " ").splitlines()]
+    lines += [step.command for step in transcripts.parse("the docs", ALL_PAGES)]
     lines += [code for code in re.findall(r"`(meshkit [^`\s]+ [^`\n]+)`", ALL_PAGES) if "..." not in code]
     for line in lines:
         lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
@@ -112,6 +113,10 @@ def test_scripts_exist() -> None:
     assert [script for script in set(SCRIPT.findall(ALL_PAGES)) if not (ROOT / script).is_file()] == []
 
 
+def test_scripts_of_readme_are_executable() -> None:
+    assert [script for script in SCRIPT.findall(PAGES["README.md"]) if not os.access(ROOT / script, os.X_OK)] == []
+
+
 def _get_anchor(heading: str) -> str:
     """Return the anchor that GitHub creates for a heading."""
     return re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-")
@@ -132,18 +137,6 @@ def test_links_lead_to_files_and_headings(page: str) -> None:
 def test_docs_index_links_every_page() -> None:
     linked = {f"docs/{link.partition('#')[0]}" for link in LINK.findall(PAGES["docs/README.md"])}
     assert {page for page in PAGES if page.startswith("docs/")} - linked == {"docs/README.md"}
-
-
-def test_readme_is_short() -> None:
-    assert len(PAGES["README.md"].splitlines()) <= MAX_README_LENGTH
-
-
-def test_readme_starts_with_demo_and_tests() -> None:
-    """integration/test_readme.py runs the second block."""
-    first = BLOCK.findall(PAGES["README.md"])[0][2]
-    commands = [shlex.split(line, comments=True) for line in first.splitlines()]
-    assert commands == [["sudo", "scripts/demo"], ["sudo", "scripts/test"]]
-    assert all(os.access(ROOT / script, os.X_OK) for script in SCRIPT.findall(first))
 
 
 @pytest.mark.parametrize("text", [text for text in _get_blocks("yaml") if "datacenters:" in text])

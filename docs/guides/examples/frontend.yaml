@@ -1,0 +1,23 @@
+# The caller of the sample application. Its pod only waits, so that you can send requests from it.
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: shop
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: frontend
+  namespace: shop
+spec:
+  selector:
+    matchLabels: {app: frontend}
+  template:
+    metadata:
+      labels: {app: frontend}
+    spec:
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: frontend
+          image: python:3.13-slim
+          command: [python3, -c, "import signal; signal.pause()"]
