@@ -46,6 +46,12 @@ CONSUL_IMAGE = images.get_consul_image()
 
 CONSUL_VERSION = toolchain.get_consul_version()
 
+CUTS_LINKS = pytest.mark.usefixtures("unfederated")
+"""The mark of a module that cuts a link or drops packets. Its fixture ``federated`` is a federation of its own.
+
+Consul can need minutes to recover, so later tests would fail at random in a shared federation.
+"""
+
 
 def needs(capability: Capability) -> pytest.MarkDecorator:
     """Return a mark that skips a test if the lab's Consul is too old."""

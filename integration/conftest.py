@@ -24,15 +24,22 @@ from meshkit.lab import toolchain
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Sort the modules so that pytest workers rarely re-create the shared federation, and finish at the same time.
 
-    The order is: slow modules without ``federated``, modules with ``federated``, modules with the mark
-    ``destroys_federation``, and all other modules.
+    The order is: modules with a federation of their own and slow modules without one, modules that share the
+    federation, modules with the mark ``destroys_federation``, and all other modules.
     """
-    sharing = {item.path for item in items if "federated" in getattr(item, "fixturenames", ())}
+
+    def find_users(fixture: str) -> set[Path]:
+        return {item.path for item in items if fixture in getattr(item, "fixturenames", ())}
+
+    owning = find_users("unfederated")
+    sharing = find_users("federated")
 
     def rank(item: pytest.Item) -> tuple[int, bool]:
         marks = {mark.name for mark in (item.getparent(pytest.Module) or item).own_markers}
         if "destroys_federation" in marks:
             group = 2
+        elif item.path in owning:
+            group = 0
         elif item.path in sharing:
             group = 1
         else:

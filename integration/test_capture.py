@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import DELAY_S, FIRST, SECOND, WAN
+from clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND, WAN
 from federation.mesh import NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 from pasting.shell import paste
 
 from hint_commands import find_commands
 from meshkit.lab.waiting import wait_until
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 REQUESTS = 8
 RTT_S, SLACK_S, NEAR_S = 2 * DELAY_S, 0.035, 0.03

@@ -24,8 +24,9 @@ def test_totals_add_stages_and_list_failures_and_skips(tmp_path: Path) -> None:
     (tmp_path / "unit tests.xml").write_text(UNIT)
     (tmp_path / "integration tests.xml").write_text(INTEGRATION)
 
-    done = subprocess.run([SCRIPT, tmp_path, "lint", "unit tests"], capture_output=True, text=True, check=True)
+    done = subprocess.run([SCRIPT, tmp_path, "lint", "unit tests"], capture_output=True, text=True, check=False)
 
+    assert done.returncode == 1
     assert done.stdout.splitlines() == [
         "-- tests.a::fails",
         ">       assert 1 == 2",
@@ -43,7 +44,16 @@ def test_totals_shorten_long_report(tmp_path: Path) -> None:
     report = "\n".join(f"E {number}" for number in range(100))
     (tmp_path / "a.xml").write_text(f'<testsuite><testcase name="a"><error>{report}</error></testcase></testsuite>')
 
-    lines = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=True).stdout.splitlines()
+    lines = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=False).stdout.splitlines()
 
     assert {"E 0", "...", "E 99"} <= set(lines)
     assert "E 50" not in lines
+
+
+def test_totals_succeed_only_if_tests_ran(tmp_path: Path) -> None:
+    without_tests = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=False)
+    (tmp_path / "a.xml").write_text(INTEGRATION)
+    with_tests = subprocess.run([SCRIPT, tmp_path], capture_output=True, text=True, check=False)
+
+    assert (without_tests.returncode, with_tests.returncode) == (1, 0)
+    assert "FAILED no test was selected" in without_tests.stdout

@@ -23,13 +23,8 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      - name: Install the programs that unit tests call
-        run: |
-          sudo apt-get update
-          sudo DEBIAN_FRONTEND=noninteractive apt-get install --yes prometheus tcpdump tshark
-          python -m venv .venv  # scripts/setup would prefer the system's Python
-          sudo scripts/setup --tools
-      - run: sudo scripts/test --fast  # the tests of ICMP and path probes need root
+      - run: python -m venv .venv  # scripts/setup would prefer the system's Python
+      - run: sudo scripts/test --fast  # without root, it skips the tests that need Debian packages or raw sockets
 
   macos:
     runs-on: macos-15

@@ -3,12 +3,13 @@
 import time
 
 import pytest
+from clusters import CUTS_LINKS
 from federation.mesh import wait_for
 from plain import real_servers
 
 from expose import databases
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, CUTS_LINKS]
 SPACE = "ledger"
 HOST = f"db-0.db.{SPACE}.svc.cluster.local"
 OUTAGE_S = 30

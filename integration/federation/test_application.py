@@ -10,13 +10,13 @@ import handwriting
 import pytest
 import sidecar_pair
 from browser import Browser, browser
-from clusters import needs
+from clusters import CUTS_LINKS, needs
 from federation.mesh import Mesh, wait_for
 from sidecar_pair import CLIENT, SERVER
 
 from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 CLOUDS = "return [...document.querySelectorAll('#history li')].map((each) => each.textContent)"
 
 

@@ -6,9 +6,10 @@ import json
 from collections.abc import Iterator
 
 import pytest
+from clusters import CUTS_LINKS
 from federation.mesh import Mesh, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 
 @pytest.fixture

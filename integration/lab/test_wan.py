@@ -8,11 +8,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import pytest
-from clusters import WAN, Lab, pod, web
+from clusters import CUTS_LINKS, WAN, Lab, pod, web
 
 from meshkit.lab import cluster_registry, wan
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 RTT_MS = 70.0
 

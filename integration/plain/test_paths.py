@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from clusters import CUTS_LINKS
 from plain import application as app
 from plain import faults, proxies
 from plain.faults import DNS, tls, url
@@ -13,7 +14,7 @@ from plain.world import HERE, SPACE, THERE, wait
 
 from meshkit.trace.plain.causes import PLAIN_CAUSES
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 FROM_CLIENT = {"from": [{"podSelector": {"matchLabels": {"app": "client"}}}], "ports": [{"port": "web"}]}
 HEALTHY = {

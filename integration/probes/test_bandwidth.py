@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from bench import pod_processes
-from clusters import LONGEST_S, Lab
+from clusters import CUTS_LINKS, LONGEST_S, Lab
 from federation.mesh import NAME, Mesh
 
 from meshkit import BandwidthReport, Event, Fleet
@@ -24,7 +24,7 @@ from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 ROOT = Path(__file__).parents[2]
 TEMPORARY = "app=meshkit-probe"

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from browser import browser
-from clusters import DELAY_S, LONGEST_S, Lab
+from clusters import CUTS_LINKS, DELAY_S, LONGEST_S, Lab
 from ui.page import is_down, show
 
 from meshkit import Fleet
@@ -23,7 +23,7 @@ from meshkit.probes.agent import responder
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.plain.temporary_agents import DEADLINE_S
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 KINDS = "jobs,cronjobs,deployments,pods,services,configmaps,secrets,roles,leases,networkpolicies"
 PROBES = """\

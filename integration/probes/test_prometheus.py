@@ -7,12 +7,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from clusters import CUTS_LINKS
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from probes.scraper import Prometheus, prometheus
 
 from charts.rendering import find, meshkit_values, render, with_value
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 DOWN = "MeshProbePairDown"
 

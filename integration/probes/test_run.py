@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import DELAY_S, FIRST, SECOND
+from clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from probes.seen import Seen, probe
 
 from meshkit.probes.layers import LAYERS
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 BOTH = ((FIRST, SECOND), (SECOND, FIRST))
 RTT_S = 2 * DELAY_S

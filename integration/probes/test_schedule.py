@@ -14,14 +14,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import FIRST, SECOND
+from clusters import CUTS_LINKS, FIRST, SECOND
 from federation.mesh import NAMESPACE, Mesh, wait_for, writes
 from probes.seen import Seen, Series, probe, results, wait_for_probes
 
 from meshkit.lab import command
 from meshkit.probes.layers import LAYERS
 
-pytestmark = [pytest.mark.lab, pytest.mark.destroys_federation]
+pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 BOTH = ((FIRST, SECOND), (SECOND, FIRST))
 SERIES = {(*pair, layer) for pair in BOTH for layer in LAYERS}

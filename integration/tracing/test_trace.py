@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 
 import pytest
+from clusters import CUTS_LINKS
 from federation.mesh import Mesh
 from tracing import workload
 from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways, tokens
@@ -17,7 +18,7 @@ from meshkit.events import ignore
 from meshkit.federation import connections
 from meshkit.federation.state.state_directory import State
 
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 MAX_S = 10.0
 CONNECTION_S = 60.0
 

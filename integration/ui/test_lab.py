@@ -13,12 +13,11 @@ from typing import Any
 
 import pytest
 from browser import Browser
-from federation.mesh import PROBE, REQUEST, Mesh, wait_for
+from clusters import CUTS_LINKS
+from federation.mesh import Mesh, wait_for
 from ui.page import is_down, show, until
 
-from meshkit.probes.control.agent_names import AGENT_PORT
-
-pytestmark = [pytest.mark.lab, pytest.mark.slow]
+pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 
 MAX_DELAY_S = 30.0
 START_S = 120.0
@@ -28,8 +27,6 @@ START_S = 120.0
 @pytest.fixture(scope="module")
 def mesh(federated: Mesh) -> Iterator[Mesh]:
     """Return a federation with the default probe schedule."""
-    # Agents report the failed probes of an earlier module until they reload their schedule.
-    wait_for(lambda: not any(read_recent(federated, name) for name in federated.names), "agents without results")
     federated.meshkit("probe", "schedule", "--yes")
     yield federated
     federated.meshkit("lab", "heal", *federated.names)
@@ -45,11 +42,6 @@ def address(mesh: Mesh) -> Iterator[str]:
         assert process.stdout
         yield process.stdout.readline().strip()
         process.terminate()
-
-
-def read_recent(mesh: Mesh, context: str) -> list[Any]:
-    """Return the last results of a cluster's agent."""
-    return list(json.loads(mesh.execute(context, PROBE, *REQUEST, f"http://127.0.0.1:{AGENT_PORT}/recent"))["rows"])
 
 
 def read_overview(address: str) -> dict[str, Any]:

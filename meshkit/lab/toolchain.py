@@ -103,14 +103,15 @@ TOOLS = {name: module for module in (LAB, CONSUL) for name in module.packages}
 """The names of the lab's tools, with the modules that build them."""
 
 
-def install_all(observe: Observer = ignore, *, download: bool | None = None) -> None:
+def install_all(observe: Observer = ignore, *, download: bool | None = None, only: Collection[str] = TOOLS) -> None:
     """Install missing tools from official releases. If that fails, use conda-forge or build the tools from source.
 
     If ``download`` is True, never build tools. If ``download`` is False, build all tools and delete downloaded tools.
+    ``only`` limits the downloads and builds to these tools.
     """
-    releases = downloads.releases()
+    releases = {name: release for name, release in downloads.releases().items() if name in only}
     if download is False:
-        _build_tools(TOOLS, observe)
+        _build_tools(only, observe)
         for release in releases.values():
             release.path.unlink(missing_ok=True)
         conda.remove()
@@ -125,7 +126,7 @@ def install_all(observe: Observer = ignore, *, download: bool | None = None) -> 
         raise MeshkitError("; ".join(problems), hint="build the tools from source: meshkit lab tools --build")
     for problem in problems:
         observe(Note(problem, "lab"))
-    _build_tools(missing(), observe)
+    _build_tools([name for name in missing() if name in only], observe)
     for release in wanted:
         release.partial.unlink(missing_ok=True)
 
@@ -282,4 +283,4 @@ def _go_version(go: str) -> tuple[int, int]:
 
 
 if __name__ == "__main__":
-    program.run(install_all)
+    program.run(lambda observe: install_all(observe, only=sys.argv[1:] or TOOLS))

@@ -185,6 +185,14 @@ def test_only_tools_without_download_are_built(mirror: Site, compiler: Path) -> 
     }
 
 
+def test_only_named_tools_are_downloaded_or_built(mirror: Site, compiler: Path) -> None:
+    del mirror.files[f"{HOST}/helm"]
+    del mirror.files[f"{HOST}/etcd"]
+    toolchain.install_all(only=["helm", "kubectl"])
+    assert set(toolchain.installed()) == {"helm", "kubectl"}
+    assert compiler.read_text() == "helm.sh/helm/v3/cmd/helm\n"
+
+
 def test_consul_is_older_only_without_its_download(mirror: Site, compiler: Path) -> None:
     release = mirror.files.pop(f"{HOST}/consul")
     toolchain.install_all()

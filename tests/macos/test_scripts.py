@@ -25,10 +25,14 @@ NEWER_SYNTAX = re.compile(
 RECORD = 'echo "${0##*/} $*" >>calls'
 PYTHON = f"""case "$1 $2" in
   "-m venv") cp -R prepared .venv ;;
-  "-m "*) {RECORD} ;;
+  "-m "* | "scripts/lint-rules ") {RECORD} ;;
   "-c import pip") ;;
   *) exec "{sys.executable}" "$@" ;;
 esac"""
+PYTEST = f"""{RECORD}
+for report; do :; done
+echo '<testsuite><testcase name="a"/></testsuite>' >"$report"
+"""
 
 
 def write_program(path: Path, body: str) -> None:
@@ -46,8 +50,9 @@ def checkout(tmp_path: Path) -> Path:
     write_program(tmp_path / "bin/uname", "echo Darwin")
     write_program(tmp_path / "bin/python3.14", PYTHON)
     write_program(tmp_path / "prepared/bin/python", PYTHON)
-    for name in ("ruff", "mypy", "lint-imports", "pytest"):
+    for name in ("ruff", "mypy", "lint-imports"):
         write_program(tmp_path / "prepared/bin" / name, RECORD)
+    write_program(tmp_path / "prepared/bin/pytest", PYTEST)
     for name in PROGRAMS:
         (tmp_path / "bin" / name).symlink_to(shutil.which(name, path="/bin:/usr/bin"))
     return tmp_path
@@ -68,21 +73,24 @@ def test_fast_tests_install_once_then_lint_and_test(checkout: Path) -> None:
     assert calls.count("pip install") == 3
     assert "meshkit.lab" not in calls
     assert "mypy --platform darwin" in calls
-    assert re.search(r"pytest -q tests -n [1-9]\d* -k name ", calls)
+    assert re.search(r"pytest -q tests .*-n [1-9]\d* .*-k name ", calls)
 
 
 @needs_linux("the options of GNU tail")
-def test_setup_of_tools_needs_no_system_packages(checkout: Path) -> None:
+@pytest.mark.parametrize(("option", "tools"), [("--tools", ""), ("--tests", " helm kubectl")])
+def test_setup_of_tools_needs_no_lab(checkout: Path, option: str, tools: str) -> None:
     write_program(checkout / "bin/uname", "echo Linux")
     (checkout / "bin/tail").symlink_to(shutil.which("tail"))
     shutil.copytree(checkout / "prepared", checkout / ".venv")
 
-    done = run_script(checkout, "setup", "--tools")
+    done = run_script(checkout, "setup", option)
 
     assert done.returncode == 0, done.stderr
     calls = (checkout / "calls").read_text()
     assert calls.count("pip install") == 3
-    assert re.findall(r"meshkit\.lab\.\w+", calls) == ["meshkit.lab.toolchain"]
+    assert f"meshkit.lab.toolchain{tools}\n" in calls
+    assert "meshkit.lab.preflight" not in calls
+    assert option == "--tests" or "meshkit.lab.packages" not in calls
 
 
 def test_fast_tests_report_failed_stages(checkout: Path) -> None:
@@ -95,9 +103,16 @@ def test_fast_tests_report_failed_stages(checkout: Path) -> None:
     assert "FAILED lint\nFAILED unit tests\n" in done.stdout
 
 
-@pytest.mark.parametrize("name", ["demo", "setup", "test"])
-def test_script_that_needs_lab_points_to_kind(checkout: Path, name: str) -> None:
-    done = run_script(checkout, name)
+def test_default_tests_name_what_needs_linux(checkout: Path) -> None:
+    done = run_script(checkout, "test")
+
+    assert done.returncode == 0, done.stderr
+    assert "not run: charts and programs on loopback" in done.stdout
+
+
+@pytest.mark.parametrize("command", ["demo", "setup", "test --lab"])
+def test_script_that_needs_lab_points_to_kind(checkout: Path, command: str) -> None:
+    done = run_script(checkout, *command.split())
 
     assert done.returncode == 1
     assert "the lab needs Linux" in done.stderr
