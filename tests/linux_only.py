@@ -1,7 +1,9 @@
-"""Skip tests that need Linux or the lab's tools on other systems. On Linux, a missing tool fails the test."""
+"""Skip tests that need Linux, root or other programs. If scripts/setup installs a program, its absence is a failure."""
 
 from __future__ import annotations
 
+import os
+import shutil
 import sys
 from pathlib import Path
 
@@ -25,3 +27,19 @@ def find_lab_tool(name: str) -> Path:
     """Return the path of one of the lab's tools."""
     require_linux(f"the lab's {name}")
     return toolchain.tool(name)
+
+
+def needs_root(feature: str) -> pytest.MarkDecorator:
+    """Return a mark that skips a test without root, and names the feature that needs root."""
+    return pytest.mark.skipif(os.geteuid() != 0, reason=f"needs root for {feature}")
+
+
+def needs_programs(*names: str) -> pytest.MarkDecorator:
+    """Return a mark that skips a test if programs are missing that scripts/setup couldn't install.
+
+    As root on Debian, scripts/setup installs them, so a missing program fails the test.
+    """
+    missing = [name for name in names if not shutil.which(name)]
+    can_install = os.geteuid() == 0 and shutil.which("apt-get")
+    reason = f"needs {', '.join(missing)}; on Debian or Ubuntu, run: sudo scripts/test"
+    return pytest.mark.skipif(bool(missing) and not can_install, reason=reason)

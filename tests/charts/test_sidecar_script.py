@@ -53,6 +53,7 @@ def slow_port(tmp_path: Path) -> Iterator[int]:
         server.shutdown()
 
 
+@pytest.mark.long
 def test_sidecar_registers_despite_slow_handshakes(tmp_path: Path, slow_port: int) -> None:
     for name in ("token", "service.json", "sidecar.json"):
         (tmp_path / name).write_text("{}")

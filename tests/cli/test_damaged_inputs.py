@@ -144,12 +144,14 @@ def run_all(meshkit: Meshkit, state: Path, monkeypatch: pytest.MonkeyPatch) -> C
     return run
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", USERS)
 def test_kubeconfig(run_all: Callable[[], None], configure: Callable[..., None], damage: str) -> None:
     configure(USERS[damage])
     run_all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
 def test_encoding_and_repeated_token(
     run_all: Callable[[], None], configure: Callable[..., None], encoding: str
@@ -158,6 +160,7 @@ def test_encoding_and_repeated_token(
     run_all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("damage", LOGINS)
 def test_login_program(run_all: Callable[[], None], configure: Callable[..., None], damage: str) -> None:
     Path("login").write_text(f"#!/bin/sh\n{LOGINS[damage]}\n", encoding="utf-8")
@@ -166,6 +169,7 @@ def test_login_program(run_all: Callable[[], None], configure: Callable[..., Non
     run_all()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["federation.json", "secrets.json", "authority.pem"])
 def test_state_file(run_all: Callable[[], None], configure: Callable[..., None], state: Path, name: str) -> None:
     configure("{token: another-token}")

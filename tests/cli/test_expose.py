@@ -118,6 +118,7 @@ def test_refusal_changes_nothing(run, world, fake, arguments, error):
     assert snapshot(world) == before
 
 
+@pytest.mark.long
 def test_kill_at_any_write_loses_nothing(meshkit, run, world, monkeypatch):
     line, create = "expose eks/shop/backend --to aks/web", world.context
     empty, _, complete = snapshot(world), run(line), snapshot(world)

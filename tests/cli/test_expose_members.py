@@ -245,6 +245,7 @@ def test_long_names_stay_valid_and_distinct(db):
     assert (len(names), max(map(len, names))) == (11, 63)
 
 
+@pytest.mark.long
 def test_kill_at_any_write_is_repaired(db, meshkit, world, monkeypatch):
     create = world.context
     steps = [(2, EXPOSE), (1, EXPOSE), (1, "expose delete db --yes")]

@@ -131,7 +131,7 @@ class FakeCluster:
     def every(self, kind: str) -> list[Manifest]:
         """Return all objects of a kind. Ignore faults and don't advance the start of workloads."""
         with self.lock:
-            return [copied(manifest) for (found, _, _), manifest in sorted(self._objects.items()) if found == kind]
+            return [copied(self._objects[key]) for key in sorted(key for key in self._objects if key[0] == kind)]
 
     def everything(self) -> list[str]:
         """Return all objects as ``kind namespace/name``, sorted."""

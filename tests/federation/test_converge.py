@@ -50,7 +50,7 @@ def list_changes(world: FakeFederation) -> tuple[Change, ...]:
     return tuple(change for _, changes in planned for change in changes if change.action != "verify")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 def test_run_continues_after_interruption_at_any_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moment: Literal["before", "after"]
@@ -96,6 +96,7 @@ def lose_leader(patch, at_write, moment):
     return failed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 def test_run_survives_election_at_any_write_to_consul(tmp_path, monkeypatch, moment):
     for place in itertools.count(1):

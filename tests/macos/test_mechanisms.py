@@ -11,6 +11,7 @@ MECHANISMS = ("tcp", "echo", "udp", "dns", "icmp", "tls")
 """The other mechanisms use sockets only through these."""
 
 
+@pytest.mark.long
 def test_probe_tests_pass_without_linux(tmp_path: Path) -> None:
     files = [PROBES / "test_loop.py", PROBES / "test_names.py"]
     files += [PROBES / "mechanisms" / f"test_{name}.py" for name in MECHANISMS]

@@ -222,6 +222,7 @@ def test_removal_continues_after_manual_uninstall(mesh: FakeFederation, controll
     assert cluster.everything() == pristine("aks")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 @pytest.mark.parametrize("place", range(1, 45, 4))
 def test_interrupted_removal_can_be_repeated(

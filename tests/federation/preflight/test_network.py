@@ -280,6 +280,7 @@ def test_gitops_keeps_objects_without_helm_release(world: FakeFederation) -> Non
     assert world.clusters["aks"].find(Ref("ServiceAccount", "consul-server", "consul"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 @pytest.mark.parametrize("chart", ["official", "light"])
 def test_next_run_cleans_up_after_interruption_at_any_write(

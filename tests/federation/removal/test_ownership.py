@@ -148,7 +148,7 @@ def test_unchecked_cluster_is_kept(mesh: FakeFederation, monkeypatch: pytest.Mon
     assert mesh.clusters["aks"].everything() == FakeCluster("aks").everything()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("describe", [lambda light: light, officially], ids=["light", "official"])
 def test_federation_is_removable_after_interruption_at_any_write(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, describe: Callable[[Federation], Federation]

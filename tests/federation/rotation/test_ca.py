@@ -103,6 +103,7 @@ def test_other_machine_replaces_its_old_key(mesh: FakeFederation, monkeypatch: p
     assert not mesh.state.has_ca_key()
 
 
+@pytest.mark.long
 def test_rotation_continues_after_interruption_at_any_write(create: Callable[[], FakeFederation]) -> None:
     """The datacenters stay connected after each interruption, and the next run completes the rotation."""
     killer = Killer(at_write=0)
@@ -184,6 +185,7 @@ def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFe
     assert restarted == ["consul-connect-injector", "consul-ingress-gateway", "consul-mesh-gateway"]
 
 
+@pytest.mark.long
 def test_official_rotation_continues_after_interruptions(official: FakeFederation) -> None:
     killer = Killer(at_write=0)
     runner.run(official.context(killer=killer), OFFICIAL_STEPS[2:])

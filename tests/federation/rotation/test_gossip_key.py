@@ -58,6 +58,7 @@ def test_plan_changes_nothing(mesh: FakeFederation) -> None:
     assert keys(mesh) == before
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 def test_rotation_continues_after_interruption_at_any_write(
     create: Callable[[], FakeFederation], moment: Literal["before", "after"]

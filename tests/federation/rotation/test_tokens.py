@@ -58,6 +58,7 @@ def test_new_tokens_have_same_permissions(mesh: FakeFederation) -> None:
         assert found == permissions[name] | {"AccessorID": found["AccessorID"]}
 
 
+@pytest.mark.long
 def test_rotation_continues_after_interruption_at_any_write(create: Callable[[], FakeFederation]) -> None:
     killer = Killer(at_write=0)
     runner.run(create().context(killer=killer), STEPS)

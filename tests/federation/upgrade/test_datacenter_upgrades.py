@@ -209,6 +209,7 @@ def made(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> Callable[[], FakeFed
     return make
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moment", ["before", "after"])
 def test_upgrade_continues_after_interruption_at_any_write(made: Callable[[], FakeFederation], moment: Any) -> None:
     writes = _writes(made)
