@@ -16,6 +16,8 @@ from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
 
+from linux_only import require_programs
+
 DEADLINE_S = 600
 """Seconds after which Chromium counts as hung. Beside the lab's clusters, a large page can take over two minutes."""
 ARGUMENTS = (
@@ -132,10 +134,9 @@ def call(method: str, url: str, body: dict[str, Any] | None = None) -> Any:
 
 @contextmanager
 def browser(profile: Path) -> Iterator[Browser]:
-    """Run a browser until the context exits. Raise an error if Chromium or chromedriver is not installed."""
+    """Run a browser until the context exits."""
+    require_programs("chromedriver", "chromium")
     driver, chromium = shutil.which("chromedriver"), shutil.which("chromium")
-    assert driver, "the report's tests need chromedriver (Debian: chromium-driver)"
-    assert chromium, "the report's tests need chromium"
     process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     try:
         assert process.stdout

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 from probes.routers import ROUTER, TARGET, Row, row
 
+from linux_only import require_root
 from meshkit.capture.live.container import PROGRAM
 from meshkit.capture.packet import Packet
 from meshkit.capture.pcap_reader import read_file
@@ -117,6 +118,7 @@ def has_last_connection(result: Any) -> bool:
 
 @pytest.fixture(scope="module")
 def recorded(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, Any]]:
+    require_root("network namespaces")
     folder = tmp_path_factory.mktemp("icmp")
     with row(NAMES) as network:
         # The target keeps its MTU, so that it advertises an MSS that is too large for the router.

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from capture import files
+from linux_only import require_programs
 from meshkit.capture.pcap_reader import read_file
 
 FIELDS = (
@@ -21,6 +22,7 @@ CUT = {"cut file": ETHERNET[:-10], "snap length": files.pcap(1, files.ETHERNET, 
 
 
 def ask_tshark(path: Path) -> dict[str, Any]:
+    require_programs("tshark")
     command = ["tshark", "-n", "-r", str(path), "-Tfields", "-Eoccurrence=l", *(f"-e{name}" for name in FIELDS)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     rows = [line.split("\t") for line in done.stdout.splitlines()]
@@ -66,11 +68,13 @@ def test_result_agrees_with_tshark(tmp_path: Path, content: bytes) -> None:
 
 @pytest.mark.parametrize("form", ["pcapng", "nsecpcap", "modpcap"])
 def test_file_from_wireshark_agrees_with_tshark(tmp_path: Path, form: str) -> None:
+    require_programs("editcap")
     subprocess.run(["editcap", "-F", form, "-", tmp_path / "capture"], input=ETHERNET, check=True)
     assert ask_meshkit(tmp_path / "capture") == ask_tshark(tmp_path / "capture")
 
 
 def test_merged_interfaces_agree_with_tshark_on_one_interface(tmp_path: Path) -> None:
+    require_programs("mergecap")
     one, other, both = (tmp_path / name for name in ("one", "other", "both"))
     one.write_bytes(ETHERNET)
     other.write_bytes(ETHERNET)

@@ -29,17 +29,18 @@ def find_lab_tool(name: str) -> Path:
     return toolchain.tool(name)
 
 
-def needs_root(feature: str) -> pytest.MarkDecorator:
-    """Return a mark that skips a test without root, and names the feature that needs root."""
-    return pytest.mark.skipif(os.geteuid() != 0, reason=f"needs root for {feature}")
+def require_root(feature: str) -> None:
+    """Skip the running test without root, and name the feature that needs root."""
+    if os.geteuid() != 0:
+        pytest.skip(f"needs root for {feature}")
 
 
-def needs_programs(*names: str) -> pytest.MarkDecorator:
-    """Return a mark that skips a test if programs are missing that scripts/setup couldn't install.
+def require_programs(*names: str | Path, path: str | None = None) -> None:
+    """Skip the running test if programs are missing that scripts/setup couldn't install. ``path`` replaces PATH.
 
     As root on Debian, scripts/setup installs them, so a missing program fails the test.
     """
-    missing = [name for name in names if not shutil.which(name)]
-    can_install = os.geteuid() == 0 and shutil.which("apt-get")
-    reason = f"needs {', '.join(missing)}; on Debian or Ubuntu, run: sudo scripts/test"
-    return pytest.mark.skipif(bool(missing) and not can_install, reason=reason)
+    missing = ", ".join(str(name) for name in names if not shutil.which(name, path=path))
+    if missing:
+        can_install = os.geteuid() == 0 and shutil.which("apt-get")
+        (pytest.fail if can_install else pytest.skip)(f"needs {missing}, which sudo scripts/test installs on Debian")

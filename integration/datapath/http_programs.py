@@ -8,6 +8,7 @@ from pathlib import Path
 
 from datapath.mesh import reserve_port, wait_for
 
+from linux_only import require_programs
 from meshkit.lab import toolchain
 
 NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr; events {}
@@ -19,6 +20,7 @@ uwsgi_temp_path temp; scgi_temp_path temp; root .; %s }
 @contextmanager
 def run(folder, port, *command):
     """Run a program until the context exits. Yield its port once it accepts connections."""
+    require_programs(command[0])
     folder.mkdir(exist_ok=True)
     log = folder / f"{port}.log"
     command = ["setpriv", "--pdeathsig=KILL", *map(str, command)]

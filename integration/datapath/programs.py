@@ -10,6 +10,8 @@ from functools import cache
 from datapath.mesh import WAIT_S, reserve_port, wait_for
 from datapath.sockets import Server, receive, reset
 
+from linux_only import require_programs
+
 HOST = "127.0.0.1"
 MB = 1_000_000
 MARKER = "marker"
@@ -20,6 +22,7 @@ TOOLS_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
 @contextmanager
 def start(*command, stop=signal.SIGKILL, **options):
     """Run a program in the background. It gets ``stop`` when the context exits or the test is killed."""
+    require_programs(command[0], path=TOOLS_ENVIRONMENT["PATH"])
     argv = ["setpriv", f"--pdeathsig={stop.name}", *map(str, command)]
     with subprocess.Popen(argv, env=TOOLS_ENVIRONMENT, **{"stdin": subprocess.DEVNULL} | options) as process:
         try:
@@ -30,6 +33,7 @@ def start(*command, stop=signal.SIGKILL, **options):
 
 def start_client(*command, **options):
     """Run a client whose output the test reads. A time limit ends it, so that no read waits forever."""
+    require_programs(command[0], path=TOOLS_ENVIRONMENT["PATH"])
     limited = ["timeout", "--foreground", WAIT_S, "setpriv", "--pdeathsig=KILL", *command]
     return start(*limited, stdout=subprocess.PIPE, **options)
 
@@ -59,6 +63,7 @@ def serve(port, *command, **options):
 def serve_redis(folder, *options):
     """Run Redis in a new folder, and yield its port. Debian's redis-server is a link to redis-check-rdb."""
     port = reserve_port()
+    require_programs("redis-check-rdb")
     folder.mkdir()
     program = folder / "redis-server"
     program.symlink_to(shutil.which("redis-check-rdb"))

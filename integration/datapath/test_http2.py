@@ -13,6 +13,7 @@ from datapath.http_wire import summarize
 from datapath.mesh import WAIT_S
 from h2.errors import ErrorCodes
 
+from linux_only import require_programs
 from meshkit.expose.pod.names import ERROR_HEADER, SERVICE_HEADER
 
 GRPC = ("content-type", "application/grpc")
@@ -308,6 +309,7 @@ def test_difference_reset_looks_complete_to_curl_unless_the_response_has_a_lengt
         session.reset(number, ErrorCodes.INTERNAL_ERROR)
 
     def fails(port):
+        require_programs("curl")
         command = ["curl", "-sN", "--noproxy", "*", "-m", str(WAIT_S), "--http2-prior-knowledge", f"127.0.0.1:{port}"]
         with subprocess.Popen(command, stdout=subprocess.PIPE) as curl:
             assert curl.stdout.read(4) == b"part"

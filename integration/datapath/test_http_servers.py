@@ -12,6 +12,8 @@ from datapath.http_cases import MEGABYTE, REQUESTS
 from datapath.http_wire import connect
 from datapath.mesh import WAIT_S
 
+from linux_only import require_programs
+
 LARGE = MEGABYTE * 20
 NGINX = """underscores_in_headers on; large_client_header_buffers 4 64k;
 location / { return 200 "$request_method $request_uri $uri $http_host $http_cookie $http_referer"; }
@@ -49,6 +51,7 @@ def ask(port, sent):
 
 
 def curl(port, path, *options, data=b""):
+    require_programs("curl")
     command = ["curl", "-sSf", "--noproxy", "*", "-m", str(WAIT_S), "-H", "Host: web", *options]
     return subprocess.run(
         [*command, f"http://127.0.0.1:{port}{path}"], input=data, capture_output=True, check=True

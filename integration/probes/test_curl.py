@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from linux_only import require_programs
 from meshkit.probes.mechanisms.http import HttpTarget
 from probes import http2_server, responders
 from probes.authority import Authority, Leaf, server_context
@@ -26,6 +27,7 @@ GZIP = gzip.compress(TEXT)
 
 def curl(*arguments: str) -> bool:
     """Return whether curl succeeds and receives "hello"."""
+    require_programs("curl")
     command = ["curl", "--disable", "--silent", "--globoff", "--compressed", "--noproxy", "*", *arguments]
     environment = os.environ | {"LC_ALL": "C.UTF-8"}
     done = subprocess.run(command, capture_output=True, env=environment, check=False, timeout=TIMEOUT_S)

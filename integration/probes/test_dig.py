@@ -13,6 +13,7 @@ import dns.message
 import dns.rrset
 import pytest
 
+from linux_only import require_programs
 from meshkit.probes.mechanisms.dns import DnsTarget
 from probes import responders
 from probes.mechanisms.test_udp import server
@@ -45,6 +46,7 @@ def _serve(records: int, over_udp: Change) -> Iterator[int]:
 
 def _compare(name: str, kind: str, port: int) -> str:
     """Check that dig gets the same status and records as the probe, and return the probe's reason."""
+    require_programs("dig")
     options = ["+idnin", "+noidnout", "+noall", "+comments", "+answer", f"+timeout={TIMEOUT_S}"]
     command = ["dig", "-r", "@127.0.0.1", "-p", str(port), *options, "-q", name, "-t", kind]
     output = subprocess.check_output(command, text=True, env=os.environ | {"LC_ALL": "C.UTF-8"})

@@ -14,6 +14,8 @@ from datapath.mesh import WAIT_S, reserve_port, wait_for
 from datapath.programs import HOST, TOOLS_ENVIRONMENT, run, serve
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 
+from linux_only import require_root
+
 USER = "nobody"
 UNPRIVILEGED = (f"--reuid={USER}", "--regid=nogroup", "--clear-groups")
 CLIENT_ADDRESS = "127.0.0.2"
@@ -61,6 +63,7 @@ def try_client(*command):
 @contextmanager
 def create_folder():
     """Yield a folder of USER, who can't enter pytest's. It is deleted when the pipe closes, so also after a kill."""
+    require_root("servers that run as another user")
     path = Path(tempfile.mkdtemp(prefix="meshkit-server-"))
     shutil.chown(path, USER)
     command = ["sh", "-c", 'cat; until rm -rf "$0"; do sleep 1; done', path]

@@ -10,6 +10,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 from bench.release_app import create_chart
 
+from linux_only import require_programs
 from meshkit.backends.helm_deployer import HelmDeployer
 from meshkit.deploy import app_yaml, release_charts
 from meshkit.errors import UsageError
@@ -42,6 +43,7 @@ def repository(tmp_path):
 
 @pytest.fixture
 def registry(tmp_path):
+    require_programs("docker-registry")
     config = {"version": "0.1", "storage": {"inmemory": {}}, "http": {"addr": "127.0.0.1:0"}}
     (tmp_path / "registry.json").write_text(json.dumps(config))
     command = ["setpriv", "--pdeathsig=KILL", "docker-registry", "serve", tmp_path / "registry.json"]

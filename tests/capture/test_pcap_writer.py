@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from capture.traffic import BACKEND, tls
-from linux_only import needs_linux
+from linux_only import needs_linux, require_programs
 from meshkit.capture.pcap_reader import read_file
 from meshkit.capture.pcap_writer import CaptureWriter
 from meshkit.errors import MeshkitError, UsageError
@@ -28,12 +27,11 @@ def test_written_file_can_be_read(tmp_path: Path) -> None:
 
 
 def test_tcpdump_can_read_written_file(tmp_path: Path) -> None:
-    tcpdump = shutil.which("tcpdump")
-    assert tcpdump, "tcpdump is what this is written for: apt-get install tcpdump"
+    require_programs("tcpdump")
     with CaptureWriter(tmp_path / "x.pcap") as file:
         for packet in WIRE.packets:
             file.write(packet._replace(data=packet.data[:40]))
-    shown = subprocess.run([tcpdump, "-nr", str(tmp_path / "x.pcap")], capture_output=True, text=True, check=True)
+    shown = subprocess.run(["tcpdump", "-nr", str(tmp_path / "x.pcap")], capture_output=True, text=True, check=True)
     assert "10.0.0.1.40000 > 10.0.0.2.8443: Flags [S]" in shown.stdout
     assert "length 6" in shown.stdout
 

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from charts.rendering import CHARTS
-from linux_only import require_linux
+from linux_only import require_programs
 from meshkit.pods.inside import prometheus
 from meshkit.probes.agent import peer_results
 from meshkit.probes.agent.metrics import Metrics
@@ -46,7 +46,7 @@ def rules(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def promtool(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
-    require_linux("the promtool that scripts/setup installs")
+    require_programs("promtool")
     return subprocess.run(["promtool", *arguments], cwd=folder, capture_output=True, text=True, check=False)
 
 

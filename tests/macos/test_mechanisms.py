@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from macos import simulation
 
 PROBES = Path(__file__).parents[1] / "probes"
