@@ -23,6 +23,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 FIRST_RELEASE = COMMITS[0]
 """This release has no backups, and another key for ``layers``."""
 
+NEED_NEW_CONSUL = COMMITS[:3]
+"""The releases of version 0.1.0, whose charts don't start with an older Consul."""
+
 PROBES = """
 probes:
   - {{name: links, {layers}: all, every: 2s, timeout: 1900ms}}
@@ -47,13 +50,14 @@ class Earlier:
         return "--ca-passphrase-file", str(self.backup.with_name("passphrase"))
 
 
-@pytest.fixture(params=COMMITS, ids=lambda commit: commit[:8])
+@pytest.fixture(params=COMMITS, ids=[*(commit[:8] for commit in COMMITS[:-1]), "newest"])
 def earlier(
     request: pytest.FixtureRequest, unfederated: Mesh, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Earlier]:
     mesh = unfederated
     release = extract(request.param, tmp_path_factory.mktemp("release"))
-    adapt_charts(release)
+    if release.commit in NEED_NEW_CONSUL:
+        adapt_charts(release)
     try:
         with mesh.lab.switched("--no-firewall"):  # released commits need the API server's pod proxy
             found = use_release(mesh, release, tmp_path_factory.mktemp("earlier"))
