@@ -126,6 +126,7 @@ def test_errors_of_application_cause_no_failover(start_sidecar):
         assert {call(503) for _ in range(50)} == {near}
 
 
+@pytest.mark.long
 def test_connection_is_renewed_without_failure(start_sidecar):
     with serve() as far, serve() as near:
         call = start_sidecar(near, far)

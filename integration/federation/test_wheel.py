@@ -88,6 +88,7 @@ def installation(tmp_path_factory: pytest.TempPathFactory) -> Installation:
     return install(ROOT, tmp_path_factory.mktemp("wheel"))
 
 
+@pytest.mark.long
 def test_files_of_dockerfile_give_same_package(installation: Installation, tmp_path: Path) -> None:
     def list_files(package: Path) -> set[Path]:
         return {path.relative_to(package) for path in package.rglob("*") if path.is_file() and path.suffix != ".pyc"}
