@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import gc
 import os
 import signal
@@ -11,7 +10,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-import typer
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
@@ -57,14 +55,6 @@ def stable_examples() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         if settings().derandomize:
             patch.setattr(providers, "_get_local_constants", providers.Constants)
-        yield
-
-
-@pytest.fixture(scope="session", autouse=True)
-def reused_commands() -> Iterator[None]:
-    """Build the parser of each command once. Typer would need a tenth of the tests' CPU time to build it each time."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(typer.main, "get_command", functools.cache(typer.main.get_command))
         yield
 
 

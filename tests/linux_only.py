@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import socket
 import sys
 from pathlib import Path
 
@@ -33,6 +34,17 @@ def require_root(feature: str) -> None:
     """Skip the running test without root, and name the feature that needs root."""
     if os.geteuid() != 0:
         pytest.skip(f"needs root for {feature}")
+
+
+def needs_icmp() -> pytest.MarkDecorator:
+    """Return a mark that skips a test if this user may not send ICMP."""
+    try:
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM, socket.IPPROTO_ICMP).close()
+    except PermissionError:
+        is_allowed = os.geteuid() == 0
+    else:
+        is_allowed = True
+    return pytest.mark.skipif(not is_allowed, reason="needs root or a group in net.ipv4.ping_group_range for ICMP")
 
 
 def require_programs(*names: str | Path, path: str | None = None) -> None:

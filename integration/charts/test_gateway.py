@@ -16,6 +16,7 @@ import local_envoy
 import pytest
 
 from charts import rendering
+from linux_only import require_programs
 from meshkit.consul import envoy, gateway_refusals
 from meshkit.consul.config_entries import GATEWAY_LIMITS
 from meshkit.federation.install import load_balancer
@@ -173,6 +174,8 @@ def test_gateway_without_memory_refuses_connections(tmp_path):
 
 
 def test_script_for_old_consul_raises_only_default_limits(gateway, tmp_path):
+    require_programs("curl")
+
     def read_limits():
         statuses = json.loads(gateway.read(envoy.CLUSTERS))["cluster_statuses"]
         keys = ("max_connections", "max_pending_requests")

@@ -8,6 +8,7 @@ import pytest
 from datapath.mesh import WAIT_S, reserve_port, wait_for
 from datapath.programs import HOST, MB, call_redis, expose, get_digest, run, serve, serve_redis, start_client
 
+from linux_only import require_programs
 from meshkit.lab import toolchain
 
 DATA = random.Random(0).randbytes(20 * MB)  # noqa: S311 - sample data
@@ -76,6 +77,7 @@ SOCAT = {
 @pytest.fixture(scope="module")
 def socat(mesh):
     """Yield the direct and the exposed port. Each test starts its own server."""
+    require_programs("socat")
     with expose(mesh, "socat", "tcp", reserve_port()) as ports:
         yield ports
 

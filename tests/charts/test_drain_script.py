@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from charts.rendering import CHARTS
-from linux_only import needs_linux
+from linux_only import needs_linux, require_programs
 
 pytestmark = needs_linux("the scripts of pods")
 
@@ -33,6 +33,8 @@ def drain(folder: Path, prelude: str, port: int = 0) -> int:
 
 @pytest.mark.parametrize(("counter", "busy_s", "waited_s"), [(REMOTE, 5, 8), (LOCAL, 99, 12), (SERVERS, 99, 3)])
 def test_gateway_stays_while_services_send_data(tmp_path: Path, counter: str, busy_s: int, waited_s: int) -> None:
+    require_programs("curl")
+
     class Admin(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             self.send_response(200)

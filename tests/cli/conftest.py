@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import functools
 import signal
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
+from unittest import mock
 
 import pytest
+import typer
 
 from fakes.backends import replace_backends
 from meshkit.cli import app, console
 
 T = TypeVar("T")
+
+build_parser_once = functools.cache(typer.main.get_command)
+"""Building the parser for each call would take a tenth of the unit tests' CPU time."""
 
 
 @dataclass(frozen=True)
@@ -39,7 +45,7 @@ def meshkit(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str],
 
     def call(*arguments: str) -> Result:
         monkeypatch.setattr(sys, "argv", ["meshkit", *arguments])
-        with pytest.raises(SystemExit) as ended:
+        with mock.patch("typer.main.get_command", build_parser_once), pytest.raises(SystemExit) as ended:
             app.main()
         printed = capsys.readouterr()
         return Result(int(ended.value.code or 0), printed.out, printed.err)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from linux_only import needs_linux
+from linux_only import needs_icmp, needs_linux
 from meshkit.probes import packet_timestamps
 from meshkit.probes.packet_timestamps import Message
 
@@ -56,6 +56,7 @@ def test_enable_globally_stops_waiting(unstamped: list[int], monkeypatch: pytest
         assert 0 < unstamped[0] < 1 << 30
 
 
+@needs_icmp()
 def test_first_probe_has_kernel_timestamp() -> None:
     for _ in range(5):
         command = [sys.executable, "-c", FIRST_PROBE]

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from linux_only import needs_linux
+from linux_only import needs_icmp, needs_linux
 from meshkit.probes import icmp_sockets, packet_timestamps, packets
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.icmp import IcmpTarget
@@ -22,6 +22,7 @@ from probes.once import CLOCK, SERIES, observe
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
 @pytest.mark.parametrize("size", [18, 56, 57, 1400])
+@needs_icmp()
 def test_reply_has_kernel_round_trip(host: str, size: int) -> None:
     sample = observe(IcmpTarget(host, size), timeout_s=1)
     assert (sample.reason, sample.rtt_source) == ("ok", CLOCK)
@@ -42,6 +43,7 @@ def test_missing_permission_is_reported(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @needs_linux("addresses in 127.0.0.0/8")
+@needs_icmp()
 def test_concurrent_probes_share_socket() -> None:
     samples: list[Sample] = []
     resources = ProbeResources()
@@ -57,6 +59,7 @@ def test_concurrent_probes_share_socket() -> None:
 
 
 @needs_linux("packet timestamps")
+@needs_icmp()
 def test_timestamps_match_after_send_error() -> None:
     resources = ProbeResources()
     try:
@@ -69,6 +72,7 @@ def test_timestamps_match_after_send_error() -> None:
         resources.close()
 
 
+@needs_icmp()
 @given(st.binary(max_size=120))
 def test_random_packets_are_ignored(data: bytes) -> None:
     resources = ProbeResources()

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from scapy.layers.inet import IP, TCP
 from scapy.layers.inet6 import IPv6
 
-from linux_only import needs_linux
+from linux_only import needs_linux, require_root
 from meshkit.probes import packets
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.mechanisms.syns import build_syn
@@ -25,6 +25,7 @@ from probes.once import observe
 @pytest.mark.parametrize("method", ["tcp", "icmp"])
 @needs_linux("path probes")
 def test_local_target_is_one_hop_away(method: str) -> None:
+    require_root("path probes")
     with responders.tcp(lambda connection: connection.recv(1)) as port:
         sample = observe(PathTarget("127.0.0.1", port, method))
     assert (sample.reason, sample.rtt_source) == ("ok", "kernel")
