@@ -12,6 +12,7 @@ import pytest
 import yaml
 from hashicorp.given import given
 
+import suites
 from meshkit import __version__
 from meshkit.consul import official
 from meshkit.errors import MeshkitError
@@ -80,6 +81,12 @@ def test_jobs_can_only_read_and_have_timeouts(path):
     for name, job in workflow["jobs"].items():
         assert "timeout-minutes" in job, name
         assert "permissions" not in job, name
+
+
+def test_weekly_workflow_runs_lab_and_each_area():
+    matrix = yaml.safe_load((FOLDER / "areas.yaml").read_text())["jobs"]["area"]["strategy"]["matrix"]
+
+    assert matrix["arguments"] == ["--lab", *(f"--area {name}" for name in suites.AREAS)]
 
 
 def test_start_on_macos_works_in_simulation():

@@ -26,6 +26,17 @@ jobs:
       - run: python -m venv .venv  # scripts/setup would prefer the system's Python
       - run: sudo scripts/test --fast  # without root, it skips the tests that need Debian packages or raw sockets
 
+  without-root:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2  # for Helm 4 and actionlint
+      - run: scripts/test
+
   macos:
     runs-on: macos-15
     timeout-minutes: 15

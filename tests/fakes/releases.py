@@ -165,5 +165,5 @@ def edit(kube, ref, patch, manager="kubectl-patch"):
 
 
 def list_kills():
-    """Return the writes at which to kill a command: all with ``scripts/test --all``, otherwise a sample."""
+    """Return the writes at which to kill a command: all with ``scripts/test --area units``, otherwise a sample."""
     return count(1) if settings.get_current_profile_name() == "thorough" else count(9, 13)

@@ -1,6 +1,6 @@
 """Test that the guide states how often the gate is wrong.
 
-The quick test repeats the first seeds of each figure, so it notices a changed gate. ``scripts/test --all`` and
+The quick test repeats the first seeds of each figure, so it notices a changed gate. ``scripts/test --area units`` and
 ``MESHKIT_UPDATE_GOLDEN=1`` repeat all seeds.
 """
 
