@@ -75,8 +75,13 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 
 @pytest.fixture(scope="module")
-def federated(lab: Lab) -> Mesh:
-    """Return both clusters as a healthy federation, which modules share. Tests that change it must restore it."""
+def federated(lab: Lab, request: pytest.FixtureRequest) -> Mesh:
+    """Return both clusters as a healthy federation, which modules share. Tests that change it must restore it.
+
+    In a module that also uses ``unfederated``, the federation is new, and ends with the module.
+    """
+    if "unfederated" in request.fixturenames:
+        request.getfixturevalue("unfederated")  # pytest might start that fixture later
     mesh = Mesh(lab)
     mesh.federate()
     return mesh

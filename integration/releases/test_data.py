@@ -18,7 +18,7 @@ from meshkit.deploy import records
 from meshkit.deploy.revisions import Revisions
 from meshkit.lab.waiting import wait_until
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
 TEMPLATE = """
 {{- range .Values.more }}
