@@ -115,3 +115,20 @@ def test_script_explains_each_area():
 
     for name, area in suites.TABLES["areas"].items():
         assert re.search(rf"^  {name} +{re.escape(area['subject'])}$", shown, re.MULTILINE)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ("--labs", "unknown option --labs"),
+        ("--area=trac", "unknown area trac"),
+        ("--all -x", "--all takes no arguments"),
+        ("--lab integration/test_readme.py", "no paths"),
+        ("--area trace -x -m long", "no -m"),
+    ],
+)
+def test_script_refuses_arguments_before_it_installs_anything(arguments, problem):
+    done = run_script(*arguments.split())
+
+    assert (done.returncode, done.stdout) == (2, "")
+    assert problem in done.stderr

@@ -87,7 +87,8 @@ def federate(
 
     \b
     Examples:
-      meshkit federate aks eks
+      meshkit federate aks eks --chart light       # the tested path, for meshkit expose
+      meshkit federate aks eks                     # with the official chart
       meshkit federate aks prod=arn:aws:eks:eu-west-1:1234:cluster/prod --servers 3 --gateways 2
       meshkit federate aks eks --dry-run
       meshkit federate gke                         # add a cluster

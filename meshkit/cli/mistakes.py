@@ -11,14 +11,14 @@ from meshkit.errors import UsageError
 WORDS = "meshkit.words"
 """The key of the whole command line in the ``meta`` of Typer's context."""
 
-_FEDERATE = "join clusters by their kubeconfig contexts: meshkit federate aks eks"
+_FEDERATE = "join clusters by their kubeconfig contexts: meshkit federate aks eks --chart light"
 _REMOVE = "remove single datacenters with meshkit leave, or remove the whole federation: meshkit destroy"
 _LIST = "list your clusters with meshkit discover, or show the federation: meshkit status"
 OTHER_NAMES = {
     "join": _FEDERATE,
     "add": _FEDERATE,
-    "install": _FEDERATE,
-    "create": "create clusters with meshkit up, or join existing ones: meshkit federate aks eks",
+    "install": f"install a Helm chart with meshkit deploy, or {_FEDERATE}",
+    "create": "create clusters with meshkit up, or join existing ones: meshkit federate aks eks --chart light",
     "apply": "apply a mesh.yaml: meshkit federate -f mesh.yaml",
     "uninstall": _REMOVE,
     "remove": _REMOVE,
@@ -44,7 +44,7 @@ def check_command(ctx: Any, args: Sequence[str]) -> None:
         _check_probe_target(ctx, args)
     elif ctx.parent is not None:
         check_file(ctx, args[:1])
-    elif name in ("join", "add", "install") and args[1:] and not any(each.startswith("-") for each in args[1:]):
+    elif name in ("join", "add") and args[1:] and not args[1].startswith("-"):
         raise UsageError(text, hint=f"use the command federate: {_format_command(ctx, args, ['federate', *args[1:]])}")
     elif name in OTHER_NAMES:
         raise UsageError(text, hint=OTHER_NAMES[name])
@@ -90,22 +90,24 @@ def check_file(ctx: Any, arguments: Sequence[str]) -> None:
     match arguments:
         case [file] if file.endswith(_FILE_SUFFIXES) and file in words:
             position = words.index(file)
-            corrected = _join([*words[:position], "-f", *words[position:]])
+            corrected = _join(ctx, [*words[:position], "-f", *words[position:]])
             raise UsageError(f"{file} is a file, which needs the option -f", hint=f"add the option: {corrected}")
 
 
 def check_clusters(ctx: Any) -> None:
     """Raise UsageError for a file or a list with commas in place of a cluster, unless a context has this name."""
     arguments = ctx.params.get("clusters") or ()
-    for word in (*arguments, *(ctx.params.get("contexts") or ())):
-        if "," in word and not _is_in_context_name(word):
-            corrected = _join(list(_split_lists(ctx.meta.get(WORDS, ()), word)))
-            advice = "separate the clusters with spaces" if word in arguments else "repeat the option for each cluster"
-            raise UsageError(f"expected one cluster, not the list {word!r}", hint=f"{advice}: {corrected}")
+    named = (*arguments, *(ctx.params.get("contexts") or ()))
+    if lists := [word for word in named if "," in word and not _is_in_context_name(word)]:
+        words = ctx.meta.get(WORDS, ())
+        for listed in lists:
+            words = list(_split_lists(words, listed))
+        advice = "separate the clusters with spaces" if lists[0] in arguments else "repeat the option for each cluster"
+        raise UsageError(f"expected one cluster, not the list {lists[0]!r}", hint=f"{advice}: {_join(ctx, words)}")
     files = [word for word in arguments if word.endswith(_FILE_SUFFIXES) and not _is_in_context_name(word)]
     if files and ctx.info_name == "init":
-        corrected = _join([word for word in ctx.meta.get(WORDS, ()) if word not in files])
-        raise UsageError(f"{files[0]} is a file, but init prints to stdout", hint=f"remove the file: {corrected}")
+        corrected = _join(ctx, [word for word in ctx.meta.get(WORDS, ()) if word not in files])
+        raise UsageError(f"{files[0]} is a file, but init prints to stdout", hint=f"omit the file's name: {corrected}")
     if files:
         check_file(ctx, arguments)
 
@@ -113,7 +115,7 @@ def check_clusters(ctx: Any) -> None:
 def _format_command(ctx: Any, end: Sequence[str], replacement: Sequence[str]) -> str:
     """Return the command line, with other words in place of its last words ``end``."""
     words = ctx.meta.get(WORDS, ())
-    return _join([*words[: len(words) - len(end)], *replacement])
+    return _join(ctx, [*words[: len(words) - len(end)], *replacement])
 
 
 def list_options(ctx: Any) -> dict[str, int]:
@@ -185,10 +187,24 @@ def _is_in_context_name(word: str) -> bool:
     return any(context in entry.name for entry in read_contexts())
 
 
-def _join(words: Sequence[str]) -> str:
-    """Return a command for a shell, which ends with three dots in place of words that can be secrets."""
+def _list_known_options(ctx: Any, words: Sequence[str]) -> set[str]:
+    """Return the options of meshkit itself, and of the commands that a command line names."""
+    ctx = ctx.find_root()
+    known = set(list_options(ctx))
+    for word in words:
+        _, ctx = _find_command(ctx, [word])
+        known.update(_list_accepted_options(ctx))
+    return known
+
+
+def _join(ctx: Any, words: Sequence[str]) -> str:
+    """Return a command for a shell, which ends with three dots in place of words that can be secrets.
+
+    These are the words after a private option, and after an unknown option, which can be a misspelled private one.
+    """
+    public = _list_known_options(ctx, words).difference(_PRIVATE_OPTIONS)
     for position, word in enumerate(words):
-        name = word.partition("=")[0]
-        if name in _PRIVATE_OPTIONS:
+        name = word.partition("=")[0] if word.startswith("--") else word[:2]
+        if name.startswith("-") and name != "-" and name not in public:
             return f"{shlex.join(['meshkit', *words[:position], name])} ..."
     return shlex.join(["meshkit", *words])

@@ -23,9 +23,11 @@ CORRECTIONS = {
     "help unknown": "--help",
     "lab help": "lab --help",
     "probe help run": "probe run --help",
-    "join": "federate aks eks",
+    "join": "federate aks eks --chart light",
+    "join aks eks --chart official": "federate aks eks --chart official",
     "join paris tokyo": "federate paris tokyo",
-    "install --wait": "federate aks eks",
+    "install --wait": "federate aks eks --chart light",
+    "federate aks,eks gke,oke": "federate aks eks gke oke",
     "uninstall": "destroy",
     "uninstall eks --yes": "destroy",
     "list": "status",
@@ -139,7 +141,14 @@ def test_help_and_version_are_no_mistakes(meshkit, line):
 
 
 @pytest.mark.parametrize(
-    "line", ["deploy ./chart --set key=hidden", "deploy --set-string=key=hidden", "consul kv put key hidden"]
+    "line",
+    [
+        "deploy ./chart --set key=hidden",
+        "deploy --set-string=key=hidden",
+        "deploy ./chart --sett key=hidden",
+        "deploy ./chart -phidden",
+        "consul kv put key hidden",
+    ],
 )
 def test_hint_repeats_no_secret(meshkit, line):
     result = meshkit("--context", "aks", *line.split())

@@ -43,7 +43,7 @@ class FederationChoice:
             raise UsageError(
                 f"found no federation {self.name}".rstrip() + " on this machine or in the clusters of your kubeconfig",
                 hint="add the federation's clusters to your kubeconfig, or create a federation: "
-                "meshkit federate aks eks",
+                "meshkit federate aks eks --chart light",
                 code="state_unavailable",
             )
         state = load(caller, found)
