@@ -15,6 +15,16 @@ jobs:
         arguments:
           - --lab
           - --area units
+          - --area federate
+          - --area operations
+          - --area expose
+          - --area databases
+          - --area deploy
+          - --area probes
+          - --area trace
+          - --area nodes
+          - --area clusters
+          - --area benchmarks
     steps:
       - uses: actions/checkout@v6
         with:

@@ -11,12 +11,16 @@ import os
 import resource
 import socket
 import sys
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 PORT = 8080
 BLOCK, DIGEST = 1 << 16, 32
 TIMEOUT_S = 300
 """If a link drops the packet that reopens a window, Linux asks again only after up to 120 s."""
+
+END_TIMEOUT_S = 30
+"""How long a client waits for the end of a stream after its last byte."""
 
 THREADS = 300
 """All downloads resume at once. Linux keeps TCP windows tiny while paused ones hold much of the machine's memory."""
@@ -62,26 +66,35 @@ class Server:
 
 
 def start_download(host, port):
-    """Read the start of a download. Return a function that reads the rest, and returns whether the digest is right."""
+    """Read the start of a download. Return a function that reads the rest, and returns the outcome."""
     connection = http.client.HTTPConnection(host, port, timeout=TIMEOUT_S)
     connection.request("GET", "/download")
+    stream = connection.sock
     response = connection.getresponse()
     start = response.read(4 * BLOCK)
 
     def resume():
         digest = hashlib.sha256()
         rest = start
-        while block := response.read(BLOCK):
+        while digest.digest() != rest and (block := response.read1(BLOCK)):
             rest += block
             digest.update(rest[:-DIGEST])
             rest = rest[-DIGEST:]
-        return response.status == 200 and digest.digest() == rest
+        if response.status != 200 or digest.digest() != rest:
+            return "wrong"
+        if response.isclosed():
+            return "correct"
+        stream.settimeout(END_TIMEOUT_S)
+        try:
+            return "wrong" if response.read() else "correct"
+        except TimeoutError:
+            return "without end"
 
     return resume
 
 
 def start_echo(host, port):
-    """Open a connection to the server. Return a function that returns whether the connection still works."""
+    """Open a connection to the server. Return a function that uses the connection, and returns the outcome."""
     connection = socket.create_connection((host, port), TIMEOUT_S)
     connection.sendall(b"GET /echo HTTP/1.0\r\n\r\n")
     reader = connection.makefile("rb")
@@ -90,19 +103,19 @@ def start_echo(host, port):
     def resume():
         line = os.urandom(8).hex().encode() + b"\n"
         connection.sendall(line)
-        return b"200" in status and reader.read() == line
+        return "correct" if b"200" in status and reader.read() == line else "wrong"
 
     return resume
 
 
 def run_client(kind, host, port, count):
-    """Open the connections and wait for a line of input. Then print how many of them end correctly."""
+    """Open the connections and wait for a line of input. Then print how many of them have each outcome."""
     start = {"download": start_download, "echo": start_echo}[kind]
     with ThreadPoolExecutor(THREADS) as pool:
         waiting = list(pool.map(lambda _: start(host, int(port)), range(int(count))))
         sys.stdout.write("open\n")
         sys.stdin.readline()
-        sys.stdout.write(f"{sum(pool.map(lambda resume: resume(), waiting))} correct\n")
+        sys.stdout.write(json.dumps(Counter(pool.map(lambda resume: resume(), waiting))))
 
 
 if __name__ == "__main__":
