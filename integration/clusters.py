@@ -20,12 +20,11 @@ from meshkit.lab.traffic import settings
 from meshkit.lab.waiting import wait_until
 
 WORKER = os.environ.get("PYTEST_XDIST_WORKER", "").removeprefix("gw")
-FIRST, SECOND, THIRD = os.environ.get(
-    "MESHKIT_TEST_CLUSTERS", f"test{WORKER}-aks,test{WORKER}-eks,test{WORKER}-gcp"
-).split(",")
+PREFIX = os.environ.get("MESHKIT_TEST_PREFIX", "test")
+FIRST, SECOND, THIRD = (f"{PREFIX}{WORKER}-{cloud}" for cloud in ("aks", "eks", "gcp"))
 """Names of the test clusters. Each pytest worker has its own clusters.
 
-To run the tests twice at the same time, set other names in MESHKIT_TEST_CLUSTERS.
+To run the tests twice at the same time, set MESHKIT_TEST_PREFIX to another word.
 """
 
 PAIR = (FIRST, SECOND)
