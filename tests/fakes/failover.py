@@ -10,18 +10,20 @@ from meshkit.trace.mesh.evidence import Chain, ChainTarget, Evidence
 AKS = ChainTarget("backend", "", "aks", passing=1)
 EKS = ChainTarget("backend", "", "eks", failover=True, passing=1)
 FIRST, SECOND = f"failover-target~0~{FAR}", f"failover-target~1~{FAR}"
+WITHOUT_NUMBERS = (f"failover-target~{FAR}", f"failover-target~{FAR.replace('.aks.', '.eks.')}")
+"""The names of the same clusters with Consul 1.14."""
 
 
-def answered_by(place: int, *targets: ChainTarget, reason: str = "") -> Evidence:
+def answered_by(place: int, *targets: ChainTarget, reason: str = "", names=(FIRST, SECOND)) -> Evidence:
     """Return the evidence of a request that the first (0) or second (1) target answered.
 
     ``reason`` is why Envoy doesn't use the first target.
     """
     clusters = {
         FAR: EnvoyCluster(FAR),
-        FIRST: EnvoyCluster(FIRST, (("10.43.1.1", 443, reason),)),
-        SECOND: EnvoyCluster(SECOND, (("10.42.1.8", 20000, ""),)),
+        names[0]: EnvoyCluster(names[0], (("10.43.1.1", 443, reason),)),
+        names[1]: EnvoyCluster(names[1], (("10.42.1.8", 20000, ""),)),
     }
-    counters = seen.counted((FIRST, SECOND)[place])
+    counters = seen.counted(names[place])
     found = seen.with_proxy(healthy(), "source sidecar", clusters=clusters, counters=counters)
     return seen.with_views(found, {"chain": Chain(targets=targets or (AKS, EKS))}, {})

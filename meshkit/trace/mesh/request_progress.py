@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 from meshkit.consul.envoy_proxy import EnvoyCluster, Proxy
 from meshkit.consul.names import service_sni
 from meshkit.trace.hops import Hop, ServiceRef
 from meshkit.trace.mesh import components
-from meshkit.trace.mesh.evidence import Evidence
+from meshkit.trace.mesh.evidence import ChainTarget, Evidence
 
 LOCAL_APP = "local_app"
 FAILOVER = "failover-target~"
+NUMBERED_TARGET = re.compile(rf"{FAILOVER}(\d+)~(.+)")
+"""The name of a failover target's cluster, with the target's position and the service that fails over."""
+
 CONNECTION_ERROR = "ssl.connection_error"
 VERIFY_ERROR = "ssl.fail_verify"
 TLS_FAULTS = (CONNECTION_ERROR, VERIFY_ERROR)
@@ -22,10 +27,12 @@ def find_service_cluster(proxy: Proxy | None, service: ServiceRef) -> EnvoyClust
     With failover, each target has its own cluster. In this case, return the cluster that the request used, or else the
     first cluster.
     """
-    if proxy and (targets := find_failover_clusters(proxy, service)):
+    if proxy and (targets := _find_numbered_targets(proxy, service)):
         return next((cluster for cluster in targets if has_opened_connection(proxy, cluster)), targets[0])
-    found = proxy.clusters.items() if proxy else ()
-    return next((cluster for name, cluster in found if _is_cluster_of(name, service)), None)
+    clusters = proxy.clusters.items() if proxy else ()
+    found = [cluster for name, cluster in clusters if _is_cluster_of(name, service)]
+    # With Consul 1.14, the first failover target has the endpoints, and the cluster without the prefix has none.
+    return next((cluster for cluster in found if cluster.name.startswith(FAILOVER)), found[0] if found else None)
 
 
 def _is_cluster_of(name: str, service: ServiceRef) -> bool:
@@ -33,17 +40,41 @@ def _is_cluster_of(name: str, service: ServiceRef) -> bool:
     return f".{service_sni(service.service, service.datacenter)}" in f".{name.replace('~', '.')}"
 
 
-def find_failover_clusters(proxy: Proxy, service: ServiceRef) -> list[EnvoyCluster]:
-    """Return the clusters of a service's failover targets in order, named ``failover-target~NUMBER~SERVICE...``."""
-    parts = ((name.split("~", 2), cluster) for name, cluster in proxy.clusters.items() if name.startswith(FAILOVER))
-    found = {int(number): cluster for (_, number, rest), cluster in parts if _is_cluster_of(rest, service)}
+def _find_numbered_targets(proxy: Proxy, service: ServiceRef) -> list[EnvoyCluster]:
+    matches = ((NUMBERED_TARGET.fullmatch(name), cluster) for name, cluster in proxy.clusters.items())
+    found = {int(match[1]): cluster for match, cluster in matches if match and _is_cluster_of(match[2], service)}
     return [found[number] for number in sorted(found)]
+
+
+def _find_named_target(proxy: Proxy, target: ChainTarget) -> EnvoyCluster:
+    """Return the cluster of a failover target that Consul 1.14 names after the target, or an empty cluster."""
+    subset = f"{target.subset}." if target.subset else ""
+    start = subset + service_sni(target.service, target.datacenter)
+    for name, cluster in proxy.clusters.items():
+        if name.startswith(FAILOVER) and name.rpartition("~")[2].startswith(start):
+            return cluster
+    return EnvoyCluster(FAILOVER + start)
+
+
+def get_failover_targets(evidence: Evidence) -> tuple[ChainTarget, ...]:
+    """Return the targets in the order in which Envoy tries them, or nothing without failover."""
+    view = evidence.source.consul
+    targets = view.chain.targets if view and view.chain else ()
+    return targets if any(target.failover for target in targets) else ()
+
+
+def find_failover_clusters(proxy: Proxy, evidence: Evidence) -> list[EnvoyCluster]:
+    """Return the clusters of the destination's failover targets, in the order in which Envoy tries them."""
+    numbered = _find_numbered_targets(proxy, evidence.route.destination)
+    return numbered or [_find_named_target(proxy, target) for target in get_failover_targets(evidence)]
 
 
 def find_used_target(evidence: Evidence) -> int:
     """Return the index of the failover target that received the request, or 0 without failover."""
     proxy = evidence.source.sidecar
-    clusters = find_failover_clusters(proxy, evidence.route.destination) if proxy else []
+    if proxy is None:
+        return 0
+    clusters = find_failover_clusters(proxy, evidence)
     return next((place for place, cluster in enumerate(clusters) if has_carried_bytes(proxy, cluster)), 0)
 
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from fakes.failover import AKS, EKS, answered_by
+from fakes.failover import AKS, EKS, WITHOUT_NUMBERS, answered_by
 from meshkit.trace.cause import Finding
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.mesh.evidence import Evidence
@@ -35,6 +35,15 @@ def test_first_target_answers() -> None:
 def test_second_target_answers(reason: str, why: str) -> None:
     found = find(answered_by(1, reason=reason))
     assert found["failover_active"].text == f"requests for aks/backend go to eks/backend, because {why}"
+
+
+@pytest.mark.parametrize(("place", "reason"), [(0, ""), (1, "failed_outlier_check")])
+def test_targets_without_numbers_give_same_diagnosis(place, reason):
+    numbered = answered_by(place, reason=reason)
+    named = answered_by(place, reason=reason, names=WITHOUT_NUMBERS)
+
+    assert find(named) == find(numbered)
+    assert [hop.verdict for hop in diagnose(named).hops] == [hop.verdict for hop in diagnose(numbered).hops]
 
 
 def test_hops_to_the_first_target_are_not_reached() -> None:

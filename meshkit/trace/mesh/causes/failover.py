@@ -13,13 +13,6 @@ EJECTED = "failed_outlier_check"
 CAUSES = Causes[Evidence]("lookup")
 
 
-def _get_targets(evidence: Evidence) -> tuple[ChainTarget, ...]:
-    """Return the targets in the order in which Envoy tries them, or nothing without failover."""
-    view = evidence.source.consul
-    targets = view.chain.targets if view and view.chain else ()
-    return targets if any(target.failover for target in targets) else ()
-
-
 @CAUSES.add(
     "failover_active",
     "requests fail over to another target, because the destination is unavailable",
@@ -30,12 +23,12 @@ def _get_targets(evidence: Evidence) -> tuple[ChainTarget, ...]:
 )
 def _detect_active(evidence: Evidence) -> Detections:
     """Report a failover if a target other than the first one gets the requests."""
-    targets = _get_targets(evidence)
+    targets = request_progress.get_failover_targets(evidence)
     proxy = evidence.source.sidecar
     used = request_progress.find_used_target(evidence)
     if proxy and evidence.succeeded and 0 < used < len(targets):
         first, other = (f"{target.datacenter}/{target.service}" for target in (targets[0], targets[used]))
-        why = _explain(targets[0], request_progress.find_failover_clusters(proxy, evidence.route.destination)[0])
+        why = _explain(targets[0], request_progress.find_failover_clusters(proxy, evidence)[0])
         yield Detection(f"requests for {first} go to {other}, because {why}", evidence.source.datacenter)
 
 
@@ -62,7 +55,7 @@ def _explain(target: ChainTarget, cluster: EnvoyCluster) -> str:
 )
 def _detect_missing(evidence: Evidence) -> Detections:
     """Report failover targets without healthy instances if another target works."""
-    targets = _get_targets(evidence)
+    targets = request_progress.get_failover_targets(evidence)
     if not any(target.passing for target in targets):
         return
     for target in targets:
@@ -81,7 +74,7 @@ def _detect_missing(evidence: Evidence) -> Detections:
 )
 def _detect_denied(evidence: Evidence) -> Detections:
     """Report failover targets with another service name, to which no intention allows requests."""
-    for target in _get_targets(evidence):
+    for target in request_progress.get_failover_targets(evidence):
         if target.failover and target.service != evidence.route.destination.service and not target.allowed:
             source = evidence.route.source.service
             text = f"no intention allows {source} to connect to the failover target {target.service}"
