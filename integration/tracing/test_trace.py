@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from clusters import CUTS_LINKS
+from clusters import CUTS_LINKS, needs
 from federation.mesh import Mesh
 from tracing import workload
 from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways, tokens
@@ -111,7 +111,9 @@ def test_doctor_finds_several_issues(world: World) -> None:
     assert seen["exit_code"] == 1
 
 
-@pytest.mark.parametrize("breakage", BREAKAGES, ids=lambda breakage: breakage.name)
+@pytest.mark.parametrize(
+    "breakage", [pytest.param(each, id=each.name, marks=[*map(needs, each.needs)]) for each in BREAKAGES]
+)
 def test_trace_names_cause(world: World, breakage: Breakage) -> None:
     """The trace reports the expected cause. After the breakage is repaired, requests succeed again."""
     with breakage.break_it(world):

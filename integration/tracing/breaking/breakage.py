@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from typing import Any
 
 from tracing.world import World
+
+from meshkit.consul.capabilities import Capability
 
 Break = Callable[[World], AbstractContextManager[None]]
 
@@ -16,7 +19,8 @@ class Breakage:
     """A way to break a path, and the expected result of the trace.
 
     ``verdict`` is "broken", "degraded" if requests still succeed, or "any" if both can happen. With ``by_name``, the
-    source finds the destination through DNS. The cause's evidence must contain ``words``.
+    source finds the destination through DNS. The cause's evidence must contain ``words``. ``needs`` lists the
+    features that an older Consul lacks.
     """
 
     name: str
@@ -26,17 +30,18 @@ class Breakage:
     verdict: str = "broken"
     by_name: bool = False
     words: tuple[str, ...] = ()
+    needs: tuple[Capability, ...] = ()
 
 
 BREAKAGES: list[Breakage] = []
 
 
 def breakage(
-    code: str, hop: str, verdict: str = "broken", *, by_name: bool = False, words: tuple[str, ...] = ()
+    code: str, hop: str, verdict: str = "broken", **fields: Any
 ) -> Callable[[Callable[[World], Iterator[None]]], Break]:
     """Return a decorator for a generator that breaks the path, yields, and repairs the path.
 
-    The decorator adds the breakage to ``BREAKAGES``.
+    The decorator adds the breakage to ``BREAKAGES``. ``fields`` are the other fields of ``Breakage``.
     """
 
     def enter(work: Callable[[World], Iterator[None]]) -> Break:
@@ -49,7 +54,7 @@ def breakage(
             finally:
                 next(steps, None)
 
-        BREAKAGES.append(Breakage(work.__name__, code, hop, broken, verdict, by_name, words))
+        BREAKAGES.append(Breakage(work.__name__, code, hop, broken, verdict, **fields))
         return broken
 
     return enter

@@ -10,6 +10,7 @@ from typing import Any
 from tracing.breaking.breakage import breakage
 from tracing.world import World
 
+from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 from meshkit.consul.names import service_sni
 
 TYPE = "type.googleapis.com/envoy.extensions.filters"
@@ -72,7 +73,7 @@ def rate_limit(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("authorization_denied", "destination sidecar", words=("403", "does not respond"))
+@breakage("authorization_denied", "destination sidecar", words=("403", "does not respond"), needs=(ENVOY_EXTENSIONS,))
 def authorization_service_is_down(world: World) -> Iterator[None]:
     config = {"GrpcService": {"Target": {"URI": "127.0.0.1:9191"}}}
     extension = {"Name": "builtin/ext-authz", "Required": True, "Arguments": {"Config": config}}
@@ -82,7 +83,12 @@ def authorization_service_is_down(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("envoy_reply", "destination sidecar", words=("503", "maintenance", "envoy.filters.http.lua"))
+@breakage(
+    "envoy_reply",
+    "destination sidecar",
+    words=("503", "maintenance", "envoy.filters.http.lua"),
+    needs=(ENVOY_EXTENSIONS,),
+)
 def lua_filter_returns_an_error(world: World) -> Iterator[None]:
     with world.http():
         world.config("service-defaults", world.destination.name, Protocol="http", EnvoyExtensions=_lua(503))
@@ -90,7 +96,7 @@ def lua_filter_returns_an_error(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("envoy_reply", "destination sidecar", words=("202", "backend-sidecar-proxy"))
+@breakage("envoy_reply", "destination sidecar", words=("202", "backend-sidecar-proxy"), needs=(ENVOY_EXTENSIONS,))
 def lua_filter_returns_success(world: World) -> Iterator[None]:
     with world.http():
         world.config("service-defaults", world.destination.name, Protocol="http", EnvoyExtensions=_lua(202))
