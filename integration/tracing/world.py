@@ -117,6 +117,8 @@ class World:
         self.mends()
         yield
         self.no_config("service-defaults", self.destination.name)
+        # Otherwise, the next test could take these listeners, with their settings, for its own.
+        self.wait_for(lambda: not (self.uses_http(self.source) or self.uses_http(self.destination)), "TCP listeners")
 
     def uses_http(self, placed: Workload) -> bool:
         """Return whether a workload's Envoy has an active HTTP listener from Consul."""
