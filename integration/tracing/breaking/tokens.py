@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tracing import workload
+from tracing.breaking import sidecars
 from tracing.breaking.breakage import breakage
 from tracing.workload import Workload
 from tracing.world import World
@@ -47,8 +48,10 @@ def _own_policy(world: World, name: str, more: str) -> Iterator[None]:
         world.refresh()
 
     write(acl.POLICIES[name] + more)
-    yield
-    write(acl.POLICIES[name])
+    try:
+        yield
+    finally:  # all later tests need this policy
+        write(acl.POLICIES[name])
 
 
 @breakage("token_lacks_right", "source sidecar", words=("service:read on backend", "service identity frontend"))
@@ -85,8 +88,8 @@ def destination_token_only_reads(world: World) -> Iterator[None]:
 
 @breakage("proxy_token_unknown", "destination sidecar", "degraded", words=("backend-sidecar-proxy",))
 def destination_token_deleted(world: World) -> Iterator[None]:
-    workload.delete_token(world.context, world.destination)
-    world.refresh()
+    with sidecars.sidecar_cut_off_from_its_servers(world):  # Consul 1.14 can keep an open stream for 5 minutes
+        workload.delete_token(world.context, world.destination)
     world.wait_for(lambda: not world.streams(world.destination), "the end of its stream")
     yield
     world.destination = world.restart(world.destination)
@@ -94,7 +97,12 @@ def destination_token_deleted(world: World) -> Iterator[None]:
 
 @breakage("token_lacks_right", "destination gateway", words=("meshkit: mesh-gateway", "node:read on backend-node"))
 def gateway_token_cannot_read_the_node(world: World) -> Iterator[None]:
+    """Register the destination under the new policy, because with Consul 1.14 a gateway keeps its endpoints."""
+    world.deregister()
+    world.fails()
     with _own_policy(world, "meshkit-mesh-gateway", f'node "{world.destination.node}" {{ policy = "deny" }}'):
+        world.register_all()
+        world.wait_for(lambda: world.streams(world.destination), "its stream")
         world.fails()
         yield
 
