@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from os import kill
 
@@ -151,8 +152,9 @@ def versions_of_tls_apart(world: World) -> Iterator[None]:
     primary.delete_config_entry("mesh", "mesh")
 
 
-@breakage("xds_disconnected", "destination sidecar", "degraded")
-def sidecar_cut_off_from_its_servers(world: World) -> Iterator[None]:
+@contextmanager
+def disconnect_destination(world: World) -> Iterator[None]:
+    """End the stream between the destination's Envoy and Consul, and refuse new ones until the context exits."""
     rule = ("-p", "tcp", "--dport", "8503", "-j", "REJECT", "--reject-with", "tcp-reset")
     world.iptables(world.destination.address, "-I", "OUTPUT", *rule)
     try:
@@ -163,7 +165,13 @@ def sidecar_cut_off_from_its_servers(world: World) -> Iterator[None]:
     finally:
         world.iptables(world.destination.address, "-D", "OUTPUT", *rule)
         world.register(world.destination.sidecar())
-        world.wait_for(lambda: world.streams(world.destination), "its stream")
+
+
+@breakage("xds_disconnected", "destination sidecar", "degraded")
+def sidecar_cut_off_from_its_servers(world: World) -> Iterator[None]:
+    with disconnect_destination(world):
+        yield
+    world.wait_for(lambda: world.streams(world.destination), "its stream")
 
 
 @breakage("gateway_mode_none", "source sidecar")

@@ -88,7 +88,7 @@ def destination_token_only_reads(world: World) -> Iterator[None]:
 
 @breakage("proxy_token_unknown", "destination sidecar", "degraded", words=("backend-sidecar-proxy",))
 def destination_token_deleted(world: World) -> Iterator[None]:
-    with sidecars.sidecar_cut_off_from_its_servers(world):  # Consul 1.14 can keep an open stream for 5 minutes
+    with sidecars.disconnect_destination(world):  # Consul 1.14 can keep an open stream for 5 minutes
         workload.delete_token(world.context, world.destination)
     world.wait_for(lambda: not world.streams(world.destination), "the end of its stream")
     yield
