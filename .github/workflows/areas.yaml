@@ -20,6 +20,7 @@ jobs:
           - --area expose
           - --area databases
           - --area deploy
+          - --area gitops
           - --area probes
           - --area trace
           - --area nodes
