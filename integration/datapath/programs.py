@@ -19,10 +19,16 @@ TOOLS_ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"}
 """Without the user's variables, no client takes another host, a proxy or a language from them."""
 
 
+def _require_program(command):
+    """Require the program of a command, which can begin with options of setpriv."""
+    program = next(word for word in command if not str(word).startswith("--"))
+    require_programs(program, path=TOOLS_ENVIRONMENT["PATH"])
+
+
 @contextmanager
 def start(*command, stop=signal.SIGKILL, **options):
     """Run a program in the background. It gets ``stop`` when the context exits or the test is killed."""
-    require_programs(command[0], path=TOOLS_ENVIRONMENT["PATH"])
+    _require_program(command)
     argv = ["setpriv", f"--pdeathsig={stop.name}", *map(str, command)]
     with subprocess.Popen(argv, env=TOOLS_ENVIRONMENT, **{"stdin": subprocess.DEVNULL} | options) as process:
         try:
@@ -33,7 +39,7 @@ def start(*command, stop=signal.SIGKILL, **options):
 
 def start_client(*command, **options):
     """Run a client whose output the test reads. A time limit ends it, so that no read waits forever."""
-    require_programs(command[0], path=TOOLS_ENVIRONMENT["PATH"])
+    _require_program(command)
     limited = ["timeout", "--foreground", WAIT_S, "setpriv", "--pdeathsig=KILL", *command]
     return start(*limited, stdout=subprocess.PIPE, **options)
 
