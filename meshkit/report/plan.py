@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from meshkit.consul.names import probe_service
 from meshkit.model.changes import Change, StepResult
 from meshkit.model.federation import Federation, host_port
 from meshkit.platforms.catalog import get_platform
@@ -60,9 +59,7 @@ def result_as_text(federation: Federation, results: Sequence[StepResult], addres
     if not federation.pairs:
         return "\n".join([*lines, hints.complete("next: add another cluster with meshkit federate CONTEXT")])
     lines.append("  verified the mesh between all datacenters")
-    source, target = federation.pairs[0]
-    allow = f"meshkit allow {probe_service(source.name)} {probe_service(target.name)}"
-    return "\n".join([*lines, hints.complete(f"next: meshkit status; meshkit check; {allow}")])
+    return "\n".join([*lines, hints.complete("next: meshkit status; meshkit check; meshkit expose --help")])
 
 
 def result_as_json(

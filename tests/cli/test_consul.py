@@ -81,5 +81,5 @@ def test_commands_in_output_name_federation_unless_it_is_default(meshkit: Meshki
     created = meshkit("federate", "aks", "eks", "--federation", name)
     refused = meshkit("leave", "aks", "--yes")
 
-    assert f"next: meshkit status{option}; meshkit check{option}; meshkit allow{option} mesh-probe-aks" in created.out
+    assert f"next: meshkit status{option}; meshkit check{option}; meshkit expose --help" in created.out
     assert f"remove the whole federation: meshkit destroy{option}\n" in refused.err
