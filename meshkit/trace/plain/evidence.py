@@ -270,9 +270,10 @@ class PlainEvidence:
         """Return the last connection that requests reached."""
         stops_early = self.failure and self.failure.stage in ("connect", "tls")
         is_empty = self.first.backend and self.first.backend.is_empty
-        is_blocked = not self.attempts and (is_empty or not self.first.is_allowed)
-        is_hidden = self.mesh and not self.works and not self.first.is_allowed
-        return self.first if not self.second or stops_early or is_blocked or is_hidden else self.second
+        # A sidecar accepts each connection, so failed requests don't show whether they passed the first leg.
+        is_untested = not self.attempts or (self.mesh and not self.works)
+        is_blocked = is_untested and (is_empty or not self.first.is_allowed)
+        return self.first if not self.second or stops_early or is_blocked else self.second
 
     @property
     def backend(self) -> Backend | None:

@@ -142,3 +142,17 @@ def test_less_evidence_gives_no_more_certainty(evidence, lose):
 @given(evidences())
 def test_objects_alone_are_never_healthy(evidence):
     assert diagnose(replace(evidence, attempts=[], inside={}, origins={})).verdict in ("broken", "unknown")
+
+
+def test_sidecar_does_not_hide_ingress_controller_without_ready_pods():
+    controller = Backend("eks", "ingress", "controller", "cluster IP", 80, SERVICE, PORT, [], [POD])
+    application = Backend("eks", "shop", "api", "cluster IP", 80, SERVICE, PORT, [ENDPOINT], [POD])
+    evidence = PlainEvidence("path", "eks", MESHED, Target("api", 80, "http"))
+    evidence.attempts = [opened] * 3
+    evidence.first, evidence.second = Leg(controller), Leg(application)
+    evidence.route = Route("eks", "Ingress", SERVICE, "handles the request", "", application)
+
+    found = diagnose(evidence)
+
+    assert (found.verdict, found.cause.code) == ("broken", "destination_not_ready")
+    assert "-n ingress " in found.cause.fix
