@@ -25,6 +25,7 @@ jobs:
           - --area trace
           - --area nodes
           - --area clusters
+          - --area clouds
           - --area benchmarks
     steps:
       - uses: actions/checkout@v6
