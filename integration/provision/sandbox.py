@@ -76,10 +76,11 @@ class Sandbox:
         (self.folder / "mesh.yaml").write_text(json.dumps({"datacenters": datacenters | own, **more}))
 
     def start(self, *command: str, **variables: str) -> subprocess.Popen[str]:
-        """Start a program in its own process group."""
+        """Start a program in its own process group. It gets all signals, also under nohup and in the background."""
         spaces = f"/proc/{self.server.pid}/ns"
+        enter = ["nsenter", f"--net={spaces}/net", f"--pid={spaces}/pid_for_children", "--"]
         return subprocess.Popen(
-            ["nsenter", f"--net={spaces}/net", f"--pid={spaces}/pid_for_children", "--", *command],
+            ["env", "--default-signal", *enter, *command],
             cwd=self.folder,
             env=self.environment | variables,
             stdin=subprocess.DEVNULL,
