@@ -225,6 +225,10 @@ def test_up_keeps_cluster_that_ctrl_c_has_tainted(sandbox):
     sandbox.describe({"a": CLUSTERS["aws"]})
     assert "meshkit down -f mesh.yaml" in stop(sandbox, start_creation(sandbox), signal.SIGINT, "meshkit")
     assert sandbox.find_processes("tofu") == []
+    # Ctrl-C can also end a request whose resource then exists without a record.
+    unrecorded = 'aws_iam_role_policy_attachment.this["AmazonEKSClusterPolicy"]'
+    workspace = next(sandbox.folder.rglob("terraform.tfvars.json")).parent
+    sandbox.run("tofu", f"-chdir={workspace}", "state", "rm", unrecorded)
     sandbox.control(refusals={"DELETE": "nothing may be replaced"})
     resume_after(sandbox, "an earlier operation of the cloud")
     assert len(list_clusters(sandbox)) == 1

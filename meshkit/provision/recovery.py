@@ -43,12 +43,16 @@ def recover(workspace: Workspace, record: Record) -> None:
     if len(found) > FEW and _import_together(workspace, files, found):
         found = {}
     workspace.configure(files)
+    tainted = [change.what for change in search.changes if change.why == "tainted"]
+    if found and (cluster := CLOUDS[cloud].cluster) in tainted:
+        # An import evaluates the module with the recorded attributes, and an unfinished cluster has no version yet.
+        failures.check(workspace.run("apply", "-json", "-refresh-only", "-auto-approve", f"-target={cluster}"), cloud)
     for number, (address, each) in enumerate(found.items(), 1):
         workspace.observe(Progress("recover", f"importing resource {number} of {len(found)}", record.name))
         failures.check(workspace.run("import", address, each), cloud)
-    for change in search.changes:
-        if change.why == "tainted" and record.run == "started":  # after a failure, the resource may really be broken
-            failures.check(workspace.run("untaint", change.what), cloud)
+    if record.run == "started":  # after a failure, the resources may really be broken
+        for address in tainted:
+            failures.check(workspace.run("untaint", address), cloud)
 
 
 def _check_search(workspace: Workspace, record: Record, search: Transcript) -> None:
