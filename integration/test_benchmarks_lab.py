@@ -1,0 +1,97 @@
+"""Run each benchmark that needs clusters, and check that it writes its results."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from benchmarks import run_benchmark
+from clusters import Lab, needs
+from federation.mesh import Mesh
+
+from meshkit.consul.capabilities import ENVOY_EXTENSIONS
+
+pytestmark = pytest.mark.slow  # runs before the modules that share a federation, so it may destroy its own
+
+
+def test_bench_rotate_counts_failed_requests(lab: Lab, tmp_path: Path) -> None:
+    figures = run_benchmark("bench-rotate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    assert figures.keys() == {"control", "certificates", "gossip-key"}
+    for name, found in figures.items():
+        assert min(found["requests"], found["busy"], found["cores"]["Envoy"]) > 0
+        assert (found["failed"], found["drained"]) == (0, {"listeners": 0, "clusters": 0})
+        assert name == "control" or found["healthy"]
+
+
+@pytest.mark.parametrize("routes", ["expose http tcp limited", pytest.param("failover", marks=needs(ENVOY_EXTENSIONS))])
+def test_bench_overload_measures_recovery(lab: Lab, tmp_path: Path, routes: str) -> None:
+    Mesh(lab).federate()
+    figures = run_benchmark(
+        "bench-overload", tmp_path, *routes.split(), "--federation", "mesh", environment=lab.environment
+    )
+    assert figures.keys() == set(routes.split())
+    assert all(found["requests"] > found["failed"] for found in figures.values())
+
+
+@needs(ENVOY_EXTENSIONS)
+def test_gateway_restart_fails_no_request_with_failover(lab: Lab, tmp_path: Path) -> None:
+    failure = "own_gateway_restarted"
+    figures = run_benchmark("bench-failover", tmp_path, failure, "--clusters", *lab.names, environment=lab.environment)
+    assert figures["meshkit"][failure]["requests"] > figures["meshkit"][failure]["failed"] == 0
+
+
+def test_bench_expose_compares_exposure_with_sidecars(lab: Lab, tmp_path: Path) -> None:
+    figures = run_benchmark("bench-expose", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    Mesh(lab).wait_until_healthy()  # after the cut link
+    assert figures["first_answer"]["seconds"] > 0
+    for name in ("drain", "undrain", "shift", "rollout", "rotate_certificates"):
+        assert figures[name].keys() >= {"seconds", "requests", "failed"}
+        assert figures[name]["requests"] > 0
+    assert all("recovered_s" in figures[name] for name in ("scaled_to_zero", "link_cut"))
+    assert all(figures["speed"][name]["requests_per_s"] > 0 for name in ("direct", "sidecars", "expose"))
+    assert figures["bytes"]["reported"] > 0
+    assert min(figures["services"]["memory_mb"].values()) > 0
+    assert min(figures["members"]["memory_mb"].values()) > figures["members"]["failed"] == 0
+    assert figures["commits"]["ratio"] > 0
+    assert all(figures["download"][name]["ratio"] > 0 for name in ("tcp", "http", "haproxy"))
+    assert min(figures["cpu"][name]["total"] for name in ("tcp", "haproxy")) > 0
+    assert figures["loss"]["http"]["ratio"] > 0
+    for found in (figures["paused"]["tcp"], figures["paused"]["http"]):
+        assert (found["stalled"], found["failed"]) == (True, 0)
+        assert found["verified_bytes"] > 0
+        for memory in found["memory_mib"].values():
+            assert min(memory["resident"], memory["container"]) > 0
+
+
+def test_bench_deploy_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
+    figures = run_benchmark("bench-deploy", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    assert (figures["meshkit"]["good"]["succeeded"], figures["meshkit"]["good"]["failed"]) == (True, 0)
+    assert [each["bad"]["rolled_back"] for each in figures.values()] == [True, False]
+    assert figures["meshkit"]["unchanged"]["revisions"] == 0
+
+
+@needs(ENVOY_EXTENSIONS)
+def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path) -> None:
+    figures = run_benchmark("bench-failover", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    for kind in ("meshkit", "defaults"):
+        assert figures[kind]["gateway_killed"].keys() >= {"recovered_s", "failed", "requests"}
+    assert figures["meshkit"]["gateway_killed"]["requests"] > 0
+    assert figures["defaults"]["gateway_killed"]["failed"] > 0
+
+
+def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
+    Mesh(lab).destroy()  # the benchmark needs clusters without Consul
+    figures = run_benchmark("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
+    assert figures["federate_s"] > 0
+    assert figures["plain_s"] > 0
+    assert figures["status_ms"] > 0
+    assert figures["kubectl_ms"] > 0
+
+
+def test_bench_diagnose_compares_meshkit_with_kubectl(lab: Lab, tmp_path: Path) -> None:
+    Mesh(lab).federate()
+    figures = run_benchmark("bench-diagnose", tmp_path, "--federation", "mesh", environment=lab.environment)
+    Mesh(lab).wait_until_healthy()  # after the cut link
+    assert min(found["ratio"] for found in figures.values()) > 0
+    assert figures["trace, healthy"]["result"] == "healthy"
+    assert figures["trace, cut link"]["result"] not in ("", "healthy")
