@@ -10,6 +10,7 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.backends.kube_paths import KINDS, build_path
 
 NAMESPACED = re.compile(r"/namespaces/[^/]+(?=/)")
+REQUIREMENT = re.compile(r"[^,(]+(?:\(.*?\))?")
 CLUSTER_SCOPED = frozenset({"Namespace", "Node", "StorageClass", "CustomResourceDefinition"})
 DISCOVERED = ("Node", "Service", "ServiceAccount", "Deployment", "StorageClass", "CustomResourceDefinition")
 """The kinds that kubectl and helm can find."""
@@ -44,9 +45,19 @@ def read(objects: Mapping[str, Manifest], path: str, query: Mapping[str, str], a
 
 
 def _matches(item: Manifest, selector: str) -> bool:
-    """Return whether an object has all labels of a selector such as ``app=web,tier=front``."""
+    """Return whether an object meets all requirements of a selector such as ``app=web,tier in (front, back)``."""
     labels = item["metadata"].get("labels", {})
-    return all(labels.get(name) == value for name, _, value in (p.partition("=") for p in selector.split(",") if p))
+    return all(_meets(labels, requirement) for requirement in REQUIREMENT.findall(selector))
+
+
+def _meets(labels: Mapping[str, str], requirement: str) -> bool:
+    match re.findall(r"!=|[=!]|[^\s=!(),]+", requirement):
+        case [name]:
+            return name in labels
+        case [name, "=" | "in", *values]:
+            return labels.get(name) in values
+        case _:
+            raise NotImplementedError(f"the simulated API server can't select by {requirement}")
 
 
 def _create_discovery() -> dict[str, Manifest]:
