@@ -23,6 +23,7 @@ jobs:
           - --area gitops
           - --area probes
           - --area trace
+          - --area trace-plain
           - --area nodes
           - --area clusters
           - --area clouds
