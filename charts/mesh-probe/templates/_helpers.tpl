@@ -155,13 +155,18 @@ capabilities: {drop: [ALL]}
 {{- toPrettyJson $config }}
 {{- end }}
 
-{{/* files/rules.yaml with the thresholds. Prometheus replaces the remaining {{ }}. */}}
+{{/* The groups of all files/*rules.yaml with the thresholds. Prometheus replaces the remaining {{ }}. */}}
 {{- define "probe.rules" -}}
-{{- $rules := .Files.Get "files/rules.yaml" | replace "@source@" .Values.datacenter -}}
+{{- $rules := "groups:\n" -}}
+{{- range $path, $_ := .Files.Glob "files/*rules.yaml" -}}
+{{- $groups := regexReplaceAll "(?m)^(#.*|groups:)\n" ($.Files.Get $path) "" -}}
+{{- $rules = printf "%s%s\n" $rules (trimSuffix "\n" $groups) -}}
+{{- end -}}
+{{- $rules = $rules | replace "@source@" .Values.datacenter -}}
 {{- range $name, $value := .Values.monitoring.thresholds -}}
 {{- $rules = $rules | replace (printf "@%s@" $name) (toString $value) -}}
 {{- end -}}
-{{- regexReplaceAll "(?m)^#.*\n" $rules "" }}
+{{- $rules }}
 {{- end }}
 
 {{/* Keep the proxies of Istio (sidecar and ambient), Linkerd and Consul's injector out of a pod. They would accept each
