@@ -29,7 +29,9 @@ class LoopbackServer(pages.PageServer):
 def main():
     envoy_listeners.ANY = "127.0.0.1"
     readers.watch = watch_nothing
-    readers.ConsulReader = lambda _: lambda: None
+    readers.ConsulReader = readers.ServiceReader = lambda _: lambda: None
+    if self_tests := getattr(agent, "self_tests", None):  # the tests' servers expect only the tests' connections
+        self_tests.Tests.run = lambda *_, **__: {}
     envoy.Files().create()
     server = LoopbackServer(agent.Agent())
     server.agent.start()

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from functools import cache, partial
-from typing import Any
 
 from meshkit.api import discovery, proxy_tuning
-from meshkit.api.results import ExposedService, Result
-from meshkit.config import proxy_settings, tags
+from meshkit.api.results import Result
+from meshkit.config import tags
 from meshkit.errors import UsageError
 from meshkit.events import Note
 from meshkit.expose import (
@@ -20,17 +19,13 @@ from meshkit.expose import (
     isolation,
     options,
     proxies,
-    proxy_status,
-    traffic_rules,
     verification,
 )
-from meshkit.expose.pod.names import NO_PODS, READY, UNKNOWN
 from meshkit.expose.proxy_config import find_places
 from meshkit.federation import lock, runner, shared_state
 from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet import selection
-from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.steps import Step
 from meshkit.model.exposure import ExposeRequest, Exposure, Place
 
@@ -148,92 +143,9 @@ def delete(  # noqa: PLR0913 - the options of the command
     return _store(exposures.with_exposures(context, known.values()), find_places([old]), dry_run=dry_run)
 
 
-def list_services(context: Context) -> tuple[ExposedService, ...]:
-    """Return all exposures with the states that their proxies report."""
-    copies = traffic_rules.read(context)
-    places = [place for place in find_places(context.federation.exposures) if place.datacenter in copies.found]
-    statuses, errors = proxy_status.read_places(context, places)
-    for error in (*copies.errors.values(), *errors.values()):
-        context.observe(Note(f"can't read the proxies: {error.message}"))
-    callers = {place for each in context.federation.exposures for place in each.callers}
-    reads = {place: partial(isolation.read, context, place) for place in statuses if place in callers}
-    outcomes, _ = call_all(reads, proxy_status.TIMEOUT_S)
-    problems = _read_member_problems(context, statuses)
-    members = {
-        each.name: _get_members(each, statuses, problems.get(each.name)) for each in context.federation.exposures
-    }
-    return tuple(
-        ExposedService(
-            each.name,
-            each.namespace,
-            each.service,
-            ports={port.port: port.protocol for port in each.ports},
-            states=_get_states(each, statuses, members[each.name]),
-            callers=tuple(map(str, each.callers)),
-            weights=copies.newest.weights.get(each.name, {}),
-            hosts={source.datacenter: source.host for source in each.sources if source.host},
-            hostname=each.hostname,
-            allow_namespaces=each.allowed,
-            allow_ranges=each.allowed_ranges,
-            survive_outage_s=each.outage_s or None,
-            overflow_on=each.overflow,
-            isolation={
-                str(place): isolation.get_outcome(each, place, outcomes[place])
-                if place in outcomes
-                else isolation.UNKNOWN
-                for place in each.callers
-            },
-            proxies={
-                str(place): proxy_settings.describe(context.federation.get_proxy_settings(place))
-                for place in find_places([each])
-            },
-            headless=each.headless,
-            members=members[each.name],
-        )
-        for each in context.federation.exposures
-    )
-
-
 def add_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
     """Return the steps of another operation, followed by the step for the proxies if the federation needs it."""
     return (*steps, proxies.STEP) if proxies.is_needed(context) else steps
-
-
-def _read_member_problems(context: Context, places: Collection[Place]) -> dict[str, dict[str, str] | None]:
-    """Return the problems of the members that these places serve, by exposure. Report pods that can't be read."""
-    served = (each for each in context.federation.exposures if each.headless and each.servers[0] in places)
-    reads = {each.name: partial(headless.read_problems, context, each) for each in served}
-    problems, errors = call_all(reads, proxy_status.TIMEOUT_S)
-    for name, error in errors.items():
-        context.observe(Note(f"can't read the pods of {name}, so its members may not be ready: {error.message}"))
-    return problems
-
-
-def _get_members(
-    exposure: Exposure, statuses: Mapping[Place, Mapping[str, Any]], problems: Mapping[str, str] | None
-) -> dict[str, str]:
-    """Return the states by hostname. A problem of the pod counts, also if its Service publishes it."""
-    states = {
-        each.member: min(proxy_status.get_states(each, statuses).values()) for each in exposure.split() if each.member
-    }
-    for name, problem in (problems or {}).items():
-        if name not in states:
-            states[name] = UNKNOWN
-        elif problem and states[name] == READY:
-            states[name] = NO_PODS
-    return states
-
-
-def _get_states(
-    exposure: Exposure, statuses: Mapping[Place, Mapping[str, Any]], members: Mapping[str, str]
-) -> dict[str, str]:
-    """Return the states by datacenter. Proxies report a host without an alternative as ready, without testing it."""
-    if exposure.headless:
-        state = READY if READY in members.values() else min(members.values(), default="no members")
-        return dict.fromkeys(exposure.datacenters, state)
-    is_tested = len(exposure.sources) > 1 or not exposure.sources[0].host
-    states = proxy_status.get_states(exposure, statuses)
-    return {name: state if is_tested or state != READY else "not tested" for name, state in states.items()}
 
 
 def _has_pending_changes(context: Context) -> bool:

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from meshkit.api.results import Result
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.federation.caller import Caller
+    from meshkit.model.federation import FederationState
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
@@ -227,6 +228,16 @@ class Fleet:
             return installed_releases.delete(
                 caller, _choose(name, scope), parallel=parallel, keep_history=keep_history, dry_run=dry_run
             )
+
+    def status(
+        self, *, contexts: Sequence[str] = (), tags: Mapping[str, str] | Sequence[str] = (), namespace: str = ""
+    ) -> FederationState:
+        """Return the problems of any clusters and their scheduled probes, like ``meshkit status --no-mesh``."""
+        from meshkit.api import health
+        from meshkit.api.plain_clusters import ClusterChoice
+
+        with self._attend() as caller:
+            return health.read_plain_status(caller, ClusterChoice(as_texts(contexts), as_pairs(tags), namespace))
 
     def probe(
         self,

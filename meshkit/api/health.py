@@ -1,18 +1,48 @@
-"""Run the health checks of a federation."""
+"""Read and evaluate the health of a federation, or of plain clusters."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
+
+from meshkit.api import program_versions
+from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.api.results import CheckReport
-from meshkit.federation import drift, observe
+from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
-from meshkit.trace import doctor, issues
+from meshkit.federation.rotation import catalog
+from meshkit.fleet.concurrent_calls import call_together
+from meshkit.health import doctor, reader
+from meshkit.health.evaluator import evaluate
+from meshkit.model.federation import FederationState
+from meshkit.trace import issues
+
+
+def read_status(context: Context) -> FederationState:
+    """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
+    observation, programs = call_together(
+        partial(reader.read_federation, context), partial(program_versions.read, context, context.clusters)
+    )
+    state = evaluate(observation)
+    return replace(
+        state,
+        datacenters=tuple(replace(dc, programs=programs.get(dc.name, ())) for dc in state.datacenters),
+        unfinished_rotations=catalog.find_unfinished(context.state),
+        is_gitops=context.federation.gitops,
+    )
+
+
+def read_plain_status(caller: Caller, choice: ClusterChoice) -> FederationState:
+    """Return the evaluated state of clusters without a federation."""
+    found = choice.connect_to_agents(caller)
+    return evaluate(reader.read_plain(found.session, found.clusters, found.errors, choice.options))
 
 
 def check(context: Context) -> CheckReport:
     """Run all checks."""
-    results = doctor.run_checks(context, observe.observe(context, drift.create_finder(context)))
-    found = issues.merge_issues((), (), [issues.Checked(result, frozenset()) for result in results])
-    return CheckReport(all(result.verdict in ("pass", "warn") for result in results), found, results)
+    state = evaluate(reader.read_federation(context))
+    found = issues.merge_issues((), (), [issues.Checked(result, frozenset()) for result in state.checks])
+    return CheckReport(state.healthy, found, state.checks)
 
 
 def examine(context: Context) -> CheckReport:

@@ -46,11 +46,11 @@ class Mesh:
         self._choice = choice
 
     def status(self) -> FederationState:
-        """Return the state of datacenters and links. An unreachable cluster is part of the result."""
-        from meshkit.api import statuses
+        """Return the state of datacenters and links, and all problems. An unreachable cluster is one of these."""
+        from meshkit.api import health
 
         with self._connect() as (_, context):
-            return statuses.read(context)
+            return health.read_status(context)
 
     def check(self, *, deep: bool = False) -> CheckReport:
         """Run the health checks. ``deep`` also traces all paths and checks every service."""
@@ -127,10 +127,10 @@ class Mesh:
 
     def exposures(self) -> tuple[ExposedService, ...]:
         """Return the exposed Services with their current states."""
-        from meshkit.api import exposing
+        from meshkit.api import exposure_list
 
         with self._connect_for_exposures() as (_, context):
-            return exposing.list_services(context)
+            return exposure_list.list_services(context)
 
     def verify_exposure(self, name: str = "") -> Result:
         """Send a request from each calling namespace of an exposure (default: all), and test its isolation again."""

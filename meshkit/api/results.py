@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.model.changes import Change, DatacenterUpgrade, StepResult
-from meshkit.model.federation import CheckResult, Federation
+from meshkit.model.federation import CheckResult, Federation, Problem
 from meshkit.report.plan import READ_ONLY
 
 if TYPE_CHECKING:
@@ -74,6 +74,7 @@ class ExposedService:
     headless: bool = False
     members: Mapping[str, str] = field(default_factory=dict)
     """The state of each member of a headless Service, by hostname."""
+    problems: tuple[Problem, ...] = ()
 
 
 @dataclass(frozen=True)

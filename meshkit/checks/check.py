@@ -7,31 +7,43 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
-from typing import Literal
+from dataclasses import dataclass, replace
+from typing import Any, Generic, Literal, TypeVar
 
 from meshkit.kubernetes import kubectl
 from meshkit.model.federation import CheckResult, DatacenterState, FederationState, Verdict
 from meshkit.runtime import hints
 
 Needs = Literal["nothing", "cluster", "consul"]
+S_contra = TypeVar("S_contra", bound=FederationState, contravariant=True)
+S = TypeVar("S", bound=FederationState)
+
+WORST_FIRST: tuple[Verdict, ...] = ("fail", "skip", "warn")
+MAX_SHOWN = 5
+"""The number of violations that a text names."""
 
 
 @dataclass(frozen=True)
 class Violation:
     """A reason why a check fails. ``datacenter`` and ``service`` are for the command in the hint, and may be empty.
 
-    The first violation's ``hint`` replaces the check's hint.
+    ``hint``, ``verdict`` and ``code`` replace the check's values. The verdict ``skip`` stands for unreadable data.
+    The other fields are those of a ``Problem``.
     """
 
     datacenter: str
     text: str
     service: str = ""
     hint: str = ""
+    verdict: Verdict | None = None
+    code: str = ""
+    subject: str = ""
+    destination: str = ""
+    since: float = 0.0
 
 
 @dataclass(frozen=True)
-class Check:
+class Check(Generic[S_contra]):
     """A health check: a fact that holds in a healthy federation, and a function that finds violations.
 
     ``needs`` is what must be readable in every datacenter. ``codes`` are causes of ``meshkit trace`` that describe the
@@ -42,24 +54,30 @@ class Check:
     category: str
     fact: str
     hint: str
-    find_violations: Callable[[FederationState], Iterable[Violation]] = lambda _: ()
+    find_violations: Callable[[S_contra], Iterable[Violation]] = lambda _: ()
     needs: Needs = "consul"
     on_failure: Verdict = "fail"
     codes: frozenset[str] = frozenset()
+    applies: Callable[[S_contra], bool] = lambda _: True
 
 
-def run(state: FederationState, checks: Sequence[Check]) -> tuple[CheckResult, ...]:
+def run(state: S, checks: Sequence[Check[S]]) -> tuple[CheckResult, ...]:
     """Return the result of each check, in the order of ``checks``."""
-    return tuple(_run_check(state, check) for check in checks)
+    return tuple(create_result(state, check, tuple(check.find_violations(state))) for check in checks)
 
 
-def _run_check(state: FederationState, check: Check) -> CheckResult:
-    violations = tuple(check.find_violations(state))
+def create_result(state: S, check: Check[S], violations: Sequence[Violation]) -> CheckResult:
+    """Return the result of a check, with the verdict and the hint of its worst violation."""
     if violations:
-        detail = "; ".join(violation.text for violation in violations)
-        hint = fill_hint(violations[0].hint or check.hint, violations, state)
+        ordered = sorted(violations, key=lambda each: WORST_FIRST.index(each.verdict or check.on_failure))
+        named = [replace(each, text=f"{each.subject}: {each.text}") if each.subject else each for each in ordered]
         return CheckResult(
-            check.category, check=check.fact, verdict=check.on_failure, detail=detail, hint=hint, code=check.code
+            check.category,
+            check=check.fact,
+            verdict=ordered[0].verdict or check.on_failure,
+            detail=join_texts(named),
+            hint=fill_hint(ordered[0].hint or check.hint, ordered, state),
+            code=check.code,
         )
     if unreadable := [dc.name for dc in state.datacenters if not _is_readable(dc, check.needs)]:
         detail = f"could not be checked in {', '.join(unreadable)}"
@@ -72,6 +90,13 @@ def _run_check(state: FederationState, check: Check) -> CheckResult:
             code=check.code,
         )
     return CheckResult(check.category, check=check.fact, verdict="pass", detail="", hint="", code=check.code)
+
+
+def join_texts(violations: Sequence[Violation]) -> str:
+    """Return the different texts of the first violations, and the number of the others."""
+    texts = list(dict.fromkeys(each.text for each in violations))
+    more = [f"and {len(texts) - MAX_SHOWN:,} more"] if len(texts) > MAX_SHOWN else []
+    return "; ".join([*texts[:MAX_SHOWN], *more])
 
 
 def fill_hint(hint: str, violations: Sequence[Violation], state: FederationState) -> str:
@@ -93,7 +118,7 @@ def fill_placeholders(
     return hint.replace("{kubectl}", kubectl(context, namespace)).replace("{service}", shlex.quote(service))
 
 
-def render_page(check: Check) -> str:
+def render_page(check: Check[Any]) -> str:
     """Return the text that ``meshkit explain`` prints about a check."""
     lines = [
         f"{check.code}: a check in category {check.category} failed",

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
+from meshkit.model.clocks import find_skew
 from meshkit.model.federation import FederationState
-
-MAX_SKEW_S = 30
 
 
 def _find_unreachable(state: FederationState) -> Iterator[Violation]:
@@ -15,29 +14,25 @@ def _find_unreachable(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_skew(state: FederationState) -> Iterator[Violation]:
-    readable = sorted((dc for dc in state.datacenters if not dc.error), key=lambda dc: dc.skew_s)
-    if readable and readable[-1].skew_s - readable[0].skew_s > MAX_SKEW_S:
-        slow = readable[0]
-        fast = readable[-1]
-        yield Violation(
-            slow.name, f"the clock of {slow.name} is {fast.skew_s - slow.skew_s:.0f} s behind that of {fast.name}"
-        )
+    if skew := find_skew({dc.name: dc.skew_s for dc in state.datacenters if not dc.error}):
+        yield Violation(skew.behind, str(skew))
 
 
 def _find_drift(state: FederationState) -> Iterator[Violation]:
     return (Violation(dc.name, f"{dc.name}: {difference}") for dc in state.datacenters for difference in dc.drift)
 
 
+REACHABLE = Check(
+    code="api_server_unreachable",
+    category="clusters",
+    fact="all API servers are reachable",
+    hint="check your VPN, credentials and kubeconfig: {kubectl} get pods",
+    find_violations=_find_unreachable,
+    needs="nothing",
+    codes=frozenset({"cluster_unreachable"}),
+)
 CHECKS = (
-    Check(
-        code="api_server_unreachable",
-        category="clusters",
-        fact="all API servers are reachable",
-        hint="check your VPN, credentials and kubeconfig: {kubectl} get pods",
-        find_violations=_find_unreachable,
-        needs="nothing",
-        codes=frozenset({"cluster_unreachable"}),
-    ),
+    REACHABLE,
     Check(
         code="clocks_differ",
         category="clusters",

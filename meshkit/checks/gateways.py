@@ -55,6 +55,10 @@ def _find_exposed(state: FederationState) -> Iterator[Violation]:
             yield Violation(dc.name, f"{dc.name}: the load balancer has the public address {dc.gateway.exposed_at}")
 
 
+def _find_refusals(state: FederationState) -> Iterator[Violation]:
+    return (Violation(dc.name, f"{dc.name}: {text}") for dc in state.datacenters for text in dc.gateway.refusals)
+
+
 EXPOSURE = Check(
     code="gateway_public",
     category="gateways",
@@ -72,11 +76,12 @@ LIMITS = Check(
     "no mesh gateway has refused connections at one of its limits",
     "run more gateways with --gateways, or raise the limit in service-defaults mesh-gateway or in the Helm value "
     "meshGateway.resources. If the limit is 1,024, update the gateways: meshkit federate",
+    _find_refusals,
     needs="cluster",
     on_failure="warn",
     codes=frozenset({"connection_limit"}),
 )
-"""Not in CHECKS, because it needs more than the federation's state. trace.collect.gateway_limits runs it."""
+"""Not in CHECKS, because ``observe`` doesn't read the gateways' counters."""
 
 CHECKS = (
     Check(

@@ -33,6 +33,10 @@ def _find_crowded(groups: Collection[Group], state: FederationState) -> Iterator
             yield Violation(dc.name, text, hint=_create_move_hint(dc, found))
 
 
+def _has_nodes(state: FederationState) -> bool:
+    return any(dc.crowding is not None for dc in state.datacenters)
+
+
 def _create_move_hint(dc: DatacenterState, found: Crowding) -> str:
     command = kubectl(dc.context, found.namespace)
     if not found.pod:
@@ -67,6 +71,7 @@ SPREADING = (
         find_violations=partial(_find_crowded, SERVERS),
         needs="cluster",
         on_failure="warn",
+        applies=_has_nodes,
     ),
     Check(
         code="replicas_not_spread",
@@ -77,6 +82,7 @@ SPREADING = (
         find_violations=partial(_find_crowded, REPLICAS),
         needs="cluster",
         on_failure="warn",
+        applies=_has_nodes,
     ),
 )
 """Checks that run only if the nodes of at least one cluster can be listed."""

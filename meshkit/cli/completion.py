@@ -76,12 +76,11 @@ def parties(incomplete: str) -> list[str]:
 
 def codes(incomplete: str) -> list[str]:
     """Complete the codes of causes, checks and errors."""
-    from meshkit.checks import catalog, gateways
+    from meshkit.health.catalog import CHECKS
     from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-    from meshkit.trace.exposed.health import EXPOSURE_CHECKS
     from meshkit.trace.mesh.causes import MESH_CAUSES
     from meshkit.trace.plain.causes import PLAIN_CAUSES
 
-    pages: list[Any] = [*MESH_CAUSES, *EXPOSURE_CAUSES, *PLAIN_CAUSES, *catalog.ALL_CHECKS, *EXPOSURE_CHECKS]
-    known = [*(page.code for page in pages), gateways.LIMITS.code, *PAGES]
+    pages: list[Any] = [*MESH_CAUSES, *EXPOSURE_CAUSES, *PLAIN_CAUSES, *CHECKS]
+    known = [*(page.code for page in pages), *PAGES]
     return [code for code in known if code.startswith(incomplete)]

@@ -44,17 +44,16 @@ def explain(
 
 def _find_pages() -> dict[str, tuple[str, str]]:
     """Return the short meaning and the full explanation of each code."""
-    from meshkit.checks import catalog, check, gateways
+    from meshkit.checks import check
+    from meshkit.health.catalog import CHECKS
     from meshkit.trace.cause import render_page
     from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-    from meshkit.trace.exposed.health import EXPOSURE_CHECKS
     from meshkit.trace.hops import PLAIN_HOPS
     from meshkit.trace.mesh.causes import MESH_CAUSES
     from meshkit.trace.plain.causes import PLAIN_CAUSES
 
-    checks = (*catalog.ALL_CHECKS, gateways.LIMITS, *EXPOSURE_CHECKS)
     found = {code: (fact, f"{code}: {fact}\n\n  fix: {fix}") for code, (fact, fix) in PAGES.items()}
-    found |= {each.code: (f"expected: {each.fact}", check.render_page(each)) for each in checks}
+    found |= {each.code: (f"expected: {each.fact}", check.render_page(each)) for each in CHECKS}
     found |= {cause.code: (cause.fact, render_page(cause)) for cause in EXPOSURE_CAUSES}
     found |= {cause.code: (cause.fact, render_page(cause, PLAIN_HOPS)) for cause in PLAIN_CAUSES}
     return found | {cause.code: (cause.fact, render_page(cause)) for cause in MESH_CAUSES}

@@ -169,13 +169,17 @@ def _format_answers(result: Result) -> str:
 
 @app.command(name="list")
 def list_all(*, federation: ExistingFederation, output: Output = "table") -> None:
-    """List the exposures, with the state of each cluster that serves them.
+    """List the exposures, with the state of each cluster that serves them, and the errors that affect callers.
 
     Example: meshkit expose list --output json
     """
+    from meshkit.report import status
+
     found = federation.mesh().exposures()
     if output == "json":
-        console.print_json([asdict(each) for each in found])
+        console.print_json(
+            [asdict(each) | {"problems": list(map(status.problem_as_json, each.problems))} for each in found]
+        )
     elif not found:
         typer.echo("no Service is exposed")
     else:
@@ -195,6 +199,8 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
             for each in found
         ]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
+        if problems := [problem for each in found for problem in each.problems if problem.severity != "warning"]:
+            console.print_text("\n".join(status.describe_problems(problems)))
 
 
 def _format_members(exposed: ExposedService) -> str:

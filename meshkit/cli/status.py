@@ -2,40 +2,79 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Annotated
+
 import typer
 
-from meshkit.cli import console
+from meshkit.cli import console, terminal
 from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation, Output
-from meshkit.errors import UnreachableError
+from meshkit.cli.options import ExistingFederation, Output, Tags
+from meshkit.errors import UnreachableError, UsageError
+
+if TYPE_CHECKING:
+    from meshkit.model.federation import FederationState
 
 app = App()
 
 
-@app.command()
-def status(*, federation: ExistingFederation, output: Output = "table") -> None:
-    """Show datacenters, servers, gateways, certificates, drift and the links between datacenters.
+@dataclass(frozen=True)
+class Clusters(ExistingFederation):
+    """Options that select a federation, or clusters without one.
 
-    The exit code is 1 if something is unhealthy, and 3 if a cluster is unreachable. To find the reason, run
-    meshkit check.
+    Plain clusters need an option, so that a script doesn't take a destroyed federation for healthy clusters.
+    """
+
+    namespace: Annotated[
+        str,
+        typer.Option(
+            "--namespace",
+            "-n",
+            metavar="NAMESPACE",
+            help="Consul's namespace, if you use --context (default: consul). With --no-mesh, the namespace of the "
+            "probe agents (default: meshkit-probes).",
+        ),
+    ] = ""
+    tags: Tags = None
+    no_mesh: Annotated[
+        bool,
+        typer.Option("--no-mesh", help="Examine the clusters of --context without a federation. --tag implies this."),
+    ] = False
+
+    def read_status(self) -> FederationState:
+        """Return the evaluated state of the selected clusters."""
+        if not (self.tags or self.no_mesh):
+            return self.mesh().status()
+        if self.name:
+            raise UsageError("--federation can't be combined with --tag or --no-mesh", hint="remove --federation")
+        return terminal.TerminalFleet().status(contexts=self.contexts, tags=self.tags or (), namespace=self.namespace)
+
+
+@app.command()
+def status(*, clusters: Clusters, output: Output = "table") -> None:
+    """Show the datacenters and their links, and all problems of the mesh, its exposures and scheduled probes.
+
+    The verdict is the same as that of meshkit check. The exit code is 1 if something is unhealthy, and 3 if a cluster
+    is unreachable or other data can't be read.
 
     \b
     Examples:
       meshkit status
       meshkit status --output json | jq .healthy
       meshkit status --context aks --context eks     # without the federation's state directory
+      meshkit status --context prod --no-mesh        # scheduled probes in a cluster without a federation
     """
     from meshkit.report import status as report
 
-    state = federation.mesh().status()
+    state = clusters.read_status()
     if output == "json":
         console.print_json(report.as_json(state))
     else:
         for table in report.as_tables(state):
             console.print_table(*table)
-        for line in report.remarks(state):
-            typer.echo(line)
+        console.print_text("\n".join(report.remarks(state)))
     if any(dc.error for dc in state.datacenters):
         raise typer.Exit(UnreachableError.exit_code)
     if not state.healthy:
-        raise typer.Exit(1)
+        has_failed = any(each.verdict == "fail" for each in state.checks)
+        raise typer.Exit(1 if has_failed else UnreachableError.exit_code)

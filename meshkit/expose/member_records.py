@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.expose.members import is_headless
-from meshkit.expose.proxy_objects import create_object, get_import_name, is_own
+from meshkit.expose.proxy_config import get_import_name
+from meshkit.expose.proxy_objects import create_object, is_own
 from meshkit.kubernetes import get_value
 from meshkit.model.exposure import Exposure
 from meshkit.model.federation import Datacenter

@@ -14,11 +14,11 @@ from meshkit.backends.kubeconfig_entries import read_contexts
 from meshkit.consul.names import CA
 from meshkit.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
 from meshkit.expose.pod.names import RULES
-from meshkit.expose.proxies import INDEX
 from meshkit.federation.desired import discover
 from meshkit.federation.manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET
 from meshkit.fleet import clients
 from meshkit.model.federation import DEFAULT_NAMESPACE
+from meshkit.probes.agent.expected_exposures import INDEX
 
 DENIAL = re.compile(r"cannot \w+ resource|attempting to grant RBAC permissions")
 """The messages of Kubernetes's authorization. Quotas, admission policies and Consul also cause a ForbiddenError."""

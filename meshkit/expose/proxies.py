@@ -6,6 +6,7 @@ finish an interrupted one without searching all namespaces.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
@@ -39,9 +40,9 @@ from meshkit.kubernetes import get_name, get_value, kubectl, parse_version
 from meshkit.model.changes import Change
 from meshkit.model.exposure import Exposure, Place
 from meshkit.model.federation import Datacenter
+from meshkit.probes.agent.expected_exposures import IMPORTS_KEY, INDEX
 
 TASK = "exposures"
-INDEX = "meshkit-proxies"
 ObjectChange = tuple[Literal["create", "update", "delete"], Ref, Manifest]
 
 
@@ -242,8 +243,17 @@ def _read_index(context: Context, dc: Datacenter) -> list[Place]:
 
 
 def _write_index(context: Context, dc: Datacenter, places: Iterable[Place]) -> None:
-    own = sorted({place for place in places if place.datacenter == dc.name})
-    if own != _read_index(context, dc):
-        context.kube[dc.name].apply(
-            proxy_objects.create_document(INDEX, dc.namespace, {"namespaces": [place.namespace for place in own]})
-        )
+    """Store the namespaces with proxies, and the exposures that each one calls. Alerts expect metrics for these."""
+    kube = context.kube[dc.name]
+    namespaces = sorted({place.namespace for place in places if place.datacenter == dc.name})
+    called = [
+        {"namespace": place.namespace, "exposure": each.full_name}
+        for each in context.federation.exposures
+        for place in each.callers
+        if place.datacenter == dc.name and each.split()
+    ]
+    wanted = proxy_objects.create_document(INDEX, dc.namespace, {"namespaces": namespaces})
+    wanted["data"][IMPORTS_KEY] = json.dumps(called)
+    found = kube.get(Ref("ConfigMap", INDEX, dc.namespace))
+    if (found or namespaces) and get_value(found, "data") != wanted["data"]:
+        kube.apply(wanted)

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from meshkit.config import proxy_settings
 from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_PODS, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.expose.pod.names import MESH_PORT, PROXY
-from meshkit.expose.pod.view import Export, Import, Json, Member, Peer
+from meshkit.expose.pod.view import Export, HeadlessService, Import, Json, Member, Peer
 from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings, split_all
 from meshkit.model.federation import Datacenter, Federation
 
@@ -24,6 +24,14 @@ def get_identity(place: Place) -> str:
         + "-"
         + hashlib.sha256(str(place).encode()).hexdigest()[:10]
     )
+
+
+def get_import_name(exposure: Exposure) -> str:
+    """Return the name of the Service that selects the proxies. A member's has a hash, because it may be shortened."""
+    if not exposure.member:
+        return exposure.hostname
+    digest = hashlib.sha256(exposure.dns_name.encode()).hexdigest()[:8]
+    return f"meshkit-{exposure.member}"[:54] + f"-{digest}"
 
 
 def find_places(exposed: Iterable[Exposure], datacenter: str = "") -> list[Place]:
@@ -40,10 +48,16 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
     config: Json = {
         "identity": get_identity(place),
         "datacenter": dc.name,
+        "namespace": place.namespace,
         "consul": f"{SERVER_API}.{dc.namespace}.svc:{HTTPS_PORT}",
         "peers": {get_identity(peer): _create_peer(dc, peer) for each in called for peer in each.servers},
         "imports": [_create_import(each, port) for each in split_all(called) for port in each.ports],
         "exports": [_create_export(each, port, dc) for each in split_all(served) for port in each.ports],
+        "headless": [
+            HeadlessService(exposure=each.full_name, service=each.service, members=list(each.hostnames))
+            for each in served
+            if each.headless
+        ],
         "limits": get_limits(federation.get_proxy_settings(place)),
     }
     if not federation.official:
@@ -71,6 +85,8 @@ def _create_import(exposure: Exposure, port: ExposedPort) -> Import:
     return Import(
         key=exposure.get_key(port),
         name=exposure.traffic_name,
+        exposure=exposure.full_name,
+        service=get_import_name(exposure),
         hostname=exposure.dns_name,
         port=port.port,
         protocol=port.protocol,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -37,6 +36,9 @@ POD_LABELS = PROXY_LABELS
 SELECTOR = "meshkit.dev/proxy=true"
 CONTROL_CONTAINER = "control"
 GRACE_S = 120
+MONITORING_NAMESPACES = ("monitoring",)
+"""The default of monitoring.namespaces in the mesh probe's chart."""
+
 SETTINGS = "meshkit.dev/settings"
 """The Deployment's annotation with the user's settings. It reveals a removed setting, which leaves no other trace."""
 
@@ -101,14 +103,13 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     """Yield all objects except the Secret and the traffic rules. The NetworkPolicy precedes the pods."""
     create = partial(create_object, name=PROXY, namespace=place.namespace)
     called = [each for each in federation.exposures if place in each.callers]
-    yield create(
-        "NetworkPolicy", spec=_create_policy(place, called, get_value(dc.probe, "monitoring.namespaces") or ())
-    )
+    yield create("NetworkPolicy", spec=_create_policy(place, called, _list_scrapers(dc)))
     yield create("ServiceAccount")
     yield create(
         "Role",
         rules=[
             {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]},
+            {"apiGroups": [""], "resources": ["services"], "verbs": ["list"]},
             {
                 "apiGroups": [""],
                 "resources": ["configmaps", "secrets"],
@@ -138,14 +139,6 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
             yield create("Service", name=each.hostname, spec={"clusterIP": "None", "ports": ports})
 
 
-def get_import_name(exposure: Exposure) -> str:
-    """Return the name of the Service that selects the proxies. A member's has a hash, because it may be shortened."""
-    if not exposure.member:
-        return exposure.hostname
-    digest = hashlib.sha256(exposure.dns_name.encode()).hexdigest()[:8]
-    return f"meshkit-{exposure.member}"[:54] + f"-{digest}"
-
-
 def _create_import(exposure: Exposure, namespace: str) -> Manifest:
     ports = [
         {
@@ -157,10 +150,25 @@ def _create_import(exposure: Exposure, namespace: str) -> Manifest:
         for port in exposure.ports
     ]
     found = create_object(
-        "Service", get_import_name(exposure), namespace, spec={"selector": POD_LABELS, "ports": ports}
+        "Service", proxy_config.get_import_name(exposure), namespace, spec={"selector": POD_LABELS, "ports": ports}
     )
     found["metadata"]["labels"] |= {MEMBER_LABEL: exposure.member} if exposure.member else {}
     return found
+
+
+def _list_scrapers(dc: Datacenter) -> Sequence[str]:
+    """Return the namespaces that may read the metrics, which are the same as for the mesh probe."""
+    if get_value(dc.probe, "monitoring.enabled") is False:
+        return ()
+    namespaces = get_value(dc.probe, "monitoring.namespaces")
+    return MONITORING_NAMESPACES if namespaces is None else list(namespaces)
+
+
+def _create_scrape_annotations(dc: Datacenter) -> dict[str, str]:
+    """Return the annotations by which Prometheus finds pods, unless a PodMonitor selects them."""
+    if get_value(dc.probe, "monitoring.enabled") is False or get_value(dc.probe, "monitoring.serviceMonitor.enabled"):
+        return {}
+    return {"prometheus.io/scrape": "true", "prometheus.io/port": str(AGENT_PORT)}
 
 
 def _create_policy(place: Place, called: Sequence[Exposure], monitoring: Sequence[str]) -> Manifest:
@@ -222,6 +230,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
         annotations={
             "meshkit.dev/program": PROGRAM.digest[:16],
             "cluster-autoscaler.kubernetes.io/safe-to-evict": "true",
+            **_create_scrape_annotations(dc),
         },
         security={} if dc.platform == "openshift" else {"fsGroup": specs.DEFAULT_USER.gid},
         initContainers=[init],

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterable, Mapping
 from functools import partial
 from http import HTTPStatus
+from typing import cast
 from urllib.parse import urlencode
 
 from meshkit.errors import MeshkitError, NotFoundError, UnreachableError
@@ -15,6 +16,7 @@ from meshkit.expose.pod.names import (
     READY,
     UNKNOWN,
 )
+from meshkit.expose.pod.status import REQUIRED_KEYS, ProxyStatus
 from meshkit.expose.pod.view import Json
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all, call_each
@@ -22,6 +24,13 @@ from meshkit.kubernetes import is_ready
 from meshkit.model.exposure import Exposure, Place
 
 TIMEOUT_S = 10.0
+
+Statuses = Mapping[Place, Mapping[str, ProxyStatus]]
+"""The status of each ready proxy, by namespace and pod."""
+
+
+class SilentEnvoyError(UnreachableError):
+    """A proxy's agent responds, but its Envoy doesn't."""
 
 
 def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
@@ -42,23 +51,33 @@ def read_page(context: Context, place: Place, pod: str, path: str) -> Json:
             return dict(json.loads(body))
     except (ValueError, TypeError, NotFoundError) as error:
         raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place)) from error
+    if status == HTTPStatus.SERVICE_UNAVAILABLE:
+        raise SilentEnvoyError(
+            f"pod {pod} returned HTTP status {status}, because Envoy doesn't respond", scope=str(place)
+        )
     raise UnreachableError(f"pod {pod} returned HTTP status {status}", scope=str(place))
 
 
-def read_pods(context: Context, place: Place, path: str = "/status", *, ending: bool = False) -> dict[str, Json]:
-    """Return a page of each ready proxy in a namespace, by pod."""
+def read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
+    """Return the status of a proxy, or raise UnreachableError."""
+    page = read_page(context, place, pod, "/status")
+    if not page.keys() >= REQUIRED_KEYS:
+        raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place))
+    return cast("ProxyStatus", page)
+
+
+def read_pods(context: Context, place: Place, *, ending: bool = False) -> dict[str, ProxyStatus]:
+    """Return the status of each ready proxy in a namespace, by pod."""
     pods = list_pods(context, place, ending=ending)
-    return dict(zip(pods, call_each(lambda pod: read_page(context, place, pod, path), pods), strict=True))
+    return dict(zip(pods, call_each(partial(read_status, context, place), pods), strict=True))
 
 
-def read_places(
-    context: Context, places: Iterable[Place], path: str = "/status"
-) -> tuple[dict[Place, dict[str, Json]], dict[Place, MeshkitError]]:
-    """Return the pages by namespace and pod, and the errors of the namespaces that can't be read."""
-    return call_all({place: partial(read_pods, context, place, path) for place in places}, TIMEOUT_S)
+def read_places(context: Context, places: Iterable[Place]) -> tuple[Statuses, dict[Place, MeshkitError]]:
+    """Return the statuses, and the errors of the namespaces that can't be read."""
+    return call_all({place: partial(read_pods, context, place) for place in places}, TIMEOUT_S)
 
 
-def get_states(exposure: Exposure, statuses: Mapping[Place, Mapping[str, Json]]) -> dict[str, str]:
+def get_states(exposure: Exposure, statuses: Statuses) -> dict[str, str]:
     """Return the state of each serving datacenter. It is ready only if all callers' proxies report that.
 
     Without a report of a caller, use the datacenter's own. Without any report, the state is ``unknown``.
@@ -72,7 +91,7 @@ def get_states(exposure: Exposure, statuses: Mapping[Place, Mapping[str, Json]])
     ]
     states = {}
     for place in exposure.servers:
-        found = [each.get(place.datacenter, {}).get("state", UNKNOWN) for each in imports]
+        found = [each[place.datacenter]["state"] if place.datacenter in each else UNKNOWN for each in imports]
         found = found or [
             page["exports"].get(key, UNKNOWN) for page in statuses.get(place, {}).values() for key in keys
         ]

@@ -131,6 +131,16 @@ def _read_service(context: Context, source: Source, exposure: Exposure, numbers:
     for port in spec["ports"]:
         if not numbers and port not in tcp.values():
             raise refuse(f"has the {port['protocol']} port {port['port']}, but the mesh carries only TCP", hint)
+    tcp |= _find_renumbered(exposure, [port for number, port in tcp.items() if number not in numbers])
     if missing := [number for number in numbers if number not in tcp]:
         raise refuse(f"has no TCP port {missing[0]}", hint)
     return [tcp[number] for number in numbers or sorted(tcp)]
+
+
+def _find_renumbered(exposure: Exposure, ports: Sequence[Manifest]) -> dict[int, Manifest]:
+    """Return those ports that have an exposed port's name, with the number that callers use.
+
+    Proxies find the pods by the port's name, so a changed number must not block a repair.
+    """
+    stored = {port.name: port.port for port in exposure.ports}
+    return {number: port | {"port": number} for port in ports if (number := stored.get(port.get("name", "")))}

@@ -14,7 +14,6 @@ from meshkit.expose.pod.names import (
     NO_PODS,
     READY,
 )
-from meshkit.expose.pod.view import Json
 from meshkit.expose.traffic_rules import ALL, Rules
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet.concurrent_calls import call_each
@@ -107,7 +106,7 @@ class Steering:
         changed = {name: each for name, each in {**self._rules.weights, self._name: dict(weights)}.items() if each}
         return (self._create_step(replace(self._rules, weights=changed), f"requests go to {format_weights(weights)}"),)
 
-    def _is_last(self, exposure: Exposure, statuses: Mapping[Place, Mapping[str, Json]]) -> bool:
+    def _is_last(self, exposure: Exposure, statuses: proxy_status.Statuses) -> bool:
         states = proxy_status.get_states(exposure, statuses)
         drained = self._rules.get_drained(exposure.name)
         unusable = (self._datacenter, *drained, *self._rules.shares.get(exposure.name, ()))

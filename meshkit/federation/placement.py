@@ -1,6 +1,6 @@
 """Add to a federation's state where its pods run: the lost nodes of proxies, and replicas that are not spread.
 
-``observe`` leaves this out, because waits and the page call it every few seconds, and clusters can have many nodes.
+``observe`` leaves this out, because waits call it every few seconds, and clusters can have many nodes.
 """
 
 from __future__ import annotations
@@ -20,18 +20,16 @@ from meshkit.model.federation import DatacenterState, FederationState
 from meshkit.model.nodes import Crowding, Group, merge_lost
 
 
-def add(context: Context, state: FederationState, *, with_crowding: bool) -> FederationState:
-    """Return the state with the lost nodes of proxies. ``with_crowding`` also lists each cluster's nodes."""
+def add(context: Context, state: FederationState) -> FederationState:
+    """Return the state with the lost nodes of proxies, and with the replicas that are not spread."""
     readable = [dc.name for dc in state.datacenters if not dc.error]
     proxies: dict[str, list[list[Manifest]]] = {dc.name: [] for dc in state.datacenters}
     for place, pods in node_loss.list_proxy_pods(context, readable).items():
         proxies[place.datacenter].append(pods)
     datacenters = [_add_lost_nodes(dc, proxies[dc.name]) for dc in state.datacenters]
-    if with_crowding:
-        calls = {dc.name: partial(_find_crowding, context, dc, proxies[dc.name]) for dc in datacenters if not dc.error}
-        found, _ = call_all(calls)
-        datacenters = [replace(dc, crowding=found.get(dc.name)) for dc in datacenters]
-    return replace(state, datacenters=tuple(datacenters))
+    calls = {dc.name: partial(_find_crowding, context, dc, proxies[dc.name]) for dc in datacenters if not dc.error}
+    found, _ = call_all(calls)
+    return replace(state, datacenters=tuple(replace(dc, crowding=found.get(dc.name)) for dc in datacenters))
 
 
 def _add_lost_nodes(dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]) -> DatacenterState:

@@ -75,6 +75,11 @@ def call_each(work: Callable[[A], T], items: Iterable[A], *, limit: int = MAX_CA
     return list(results.values())
 
 
+def call_together(*calls: Call) -> list[Any]:
+    """Make different calls like ``call_each``."""
+    return call_each(lambda call: call(), calls)
+
+
 def _run_calls(waiting: deque[_RunningCall], changed: threading.Condition, timeout_s: float, limit: int) -> None:
     """Start the calls and wait for them. The caller holds the lock of ``changed``."""
     deadlines: dict[_RunningCall, float] = {}

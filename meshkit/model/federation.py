@@ -166,6 +166,8 @@ class GatewayState:
     resolved: tuple[str, ...] = ()
     exposed_at: str = ""
     """A public address of the load balancer, if the gateways must be internal."""
+    refusals: tuple[str, ...] = ()
+    """What the pods have refused at their limits, or why their counters can't be read."""
 
 
 @dataclass(frozen=True)
@@ -269,32 +271,9 @@ class LinkState:
     reason: str = ""
 
 
-@dataclass(frozen=True)
-class FederationState:
-    """The current state of a federation. ``seen_at`` is in UTC."""
-
-    federation: str
-    seen_at: datetime
-    datacenters: tuple[DatacenterState, ...]
-    links: tuple[LinkState, ...]
-    unfinished_rotations: tuple[str, ...] = ()
-    """The arguments with which ``meshkit rotate`` finishes them. Until then, the old secrets can still be valid."""
-    is_gitops: bool = False
-
-    @property
-    def healthy(self) -> bool:
-        """Return whether all datacenters and the links between them are healthy."""
-        return all(_is_healthy(dc) for dc in self.datacenters) and all(link.healthy for link in self.links)
-
-
-def _is_healthy(dc: DatacenterState) -> bool:
-    servers = bool(dc.servers) and all(s.healthy for s in dc.servers)
-    gateways = dc.gateway.desired > 0 and dc.gateway.ready == dc.gateway.desired
-    has_leader = dc.consul is not None and bool(dc.consul.leader)
-    return not dc.error and not dc.lost_nodes and has_leader and servers and gateways
-
-
 Verdict = Literal["pass", "warn", "fail", "skip"]
+Severity = Literal["error", "unknown", "warning"]
+SEVERITIES: tuple[Severity, ...] = ("error", "unknown", "warning")
 
 
 @dataclass(frozen=True)
@@ -307,6 +286,46 @@ class CheckResult:
     detail: str
     hint: str
     code: str = ""
+
+
+@dataclass(frozen=True)
+class Problem:
+    """One finding of a check. ``code`` is for ``meshkit explain``.
+
+    ``destination`` is set for a path from ``datacenter``. ``since`` is in Unix seconds, or 0 if it is unknown.
+    """
+
+    severity: Severity
+    subject: str
+    text: str
+    fix: str = ""
+    code: str = ""
+    category: str = ""
+    datacenter: str = ""
+    destination: str = ""
+    since: float = 0.0
+
+
+@dataclass(frozen=True)
+class FederationState:
+    """The current state of a federation, or of plain clusters if ``federation`` is empty. ``seen_at`` is in UTC."""
+
+    federation: str
+    seen_at: datetime
+    datacenters: tuple[DatacenterState, ...]
+    links: tuple[LinkState, ...]
+    unfinished_rotations: tuple[str, ...] = ()
+    """The arguments with which ``meshkit rotate`` finishes them. Until then, the old secrets can still be valid."""
+    is_gitops: bool = False
+    checks: tuple[CheckResult, ...] = field(default=(), repr=False)
+    problems: tuple[Problem, ...] = ()
+    examined: str = ""
+    """The results of all checks, their findings by severity, and their subjects. ``health.evaluator`` adds these."""
+
+    @property
+    def healthy(self) -> bool:
+        """Return whether all checks ran and found at most warnings."""
+        return bool(self.checks) and all(each.verdict in ("pass", "warn") for each in self.checks)
 
 
 @dataclass(frozen=True)

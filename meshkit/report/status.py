@@ -7,8 +7,15 @@ from typing import Any
 
 import meshkit
 from meshkit.consul.names import SERVER_CERT
-from meshkit.model.federation import CertificateState, DatacenterState, FederationState, ProgramState, host_port
-from meshkit.model.nodes import LostNode, describe_lost
+from meshkit.model.federation import (
+    CertificateState,
+    DatacenterState,
+    FederationState,
+    Problem,
+    ProgramState,
+    host_port,
+)
+from meshkit.model.nodes import LostNode
 from meshkit.report.formatting import NOTHING, Table, format_time
 
 COLUMNS = (
@@ -23,6 +30,10 @@ COLUMNS = (
     "cert ends",
     "consul",
 )
+PLAIN_COLUMNS = ("cluster", "context", "kubernetes")
+SIGNS = {"error": "✘", "unknown": "?", "warning": "!"}
+MAX_PROBLEMS = 20
+
 MAX_LINKS = 20
 """Maximum number of links that the table lists completely. With more links, the table lists only broken links."""
 
@@ -35,6 +46,8 @@ def as_json(seen: FederationState) -> dict[str, Any]:
     return {
         "federation": seen.federation,
         "healthy": seen.healthy,
+        "examined": seen.examined,
+        "problems": [problem_as_json(problem) for problem in seen.problems],
         "seen_at": format_time(seen.seen_at.timestamp()),
         "datacenters": [_datacenter(dc) for dc in seen.datacenters],
         "links": [
@@ -45,8 +58,23 @@ def as_json(seen: FederationState) -> dict[str, Any]:
     }
 
 
+def problem_as_json(problem: Problem) -> dict[str, Any]:
+    """Return a problem as JSON-ready data."""
+    return {
+        "severity": problem.severity,
+        "subject": problem.subject,
+        "text": problem.text,
+        "fix": problem.fix,
+        "code": problem.code,
+        "since": format_time(problem.since) if problem.since else None,
+    }
+
+
 def as_tables(seen: FederationState) -> Iterator[Table]:
     """Yield a table of datacenters and a table of links. If there are over MAX_LINKS links, list only broken links."""
+    if not seen.federation:
+        yield PLAIN_COLUMNS, [(dc.name, dc.context, dc.version or NOTHING) for dc in seen.datacenters]
+        return
     yield COLUMNS, [_row(dc) for dc in seen.datacenters]
     shown = seen.links if len(seen.links) <= MAX_LINKS else [link for link in seen.links if not link.healthy]
     if shown:
@@ -55,22 +83,34 @@ def as_tables(seen: FederationState) -> Iterator[Table]:
 
 
 def remarks(seen: FederationState) -> Iterator[str]:
-    """Yield lines with errors, differences from the desired state, and a summary."""
-    for dc in seen.datacenters:
-        if dc.lost_nodes:
-            yield f"! {dc.name}: {describe_lost(dc.lost_nodes)}"
-        for problem in filter(None, (dc.error, dc.consul_error)):
-            yield f"! {problem}"
-        for difference in dc.drift:
-            yield f"~ {dc.name}: {difference}"
+    """Yield lines with the problems, the versions that differ, and the verdict."""
+    yield from describe_problems(seen.problems)
     yield from _describe_versions(seen)
     if seen.unfinished_rotations:
         command = f"meshkit rotate {' '.join(seen.unfinished_rotations)} --federation {seen.federation}"
         yield f"! a rotation is unfinished, so old secrets can still be valid. To finish it, run: {command}"
     if len(seen.links) > MAX_LINKS:
         yield f"{sum(link.healthy for link in seen.links):,} of {len(seen.links):,} links are healthy"
-    verdict = "healthy" if seen.healthy else "not healthy; to find the reason, run meshkit check"
-    yield f"federation {seen.federation} is {verdict}"
+    subject = f"federation {seen.federation} is" if seen.federation else "the clusters are"
+    yield f"examined {seen.examined}: {subject} {_get_verdict(seen)}"
+
+
+def describe_problems(problems: Sequence[Problem]) -> Iterator[str]:
+    """Yield the first problems with their fixes."""
+    for each in problems[:MAX_PROBLEMS]:
+        is_named = each.subject == each.category or each.text.startswith(f"{each.subject}: ")
+        yield f"{SIGNS[each.severity]} {each.text if is_named else f'{each.subject}: {each.text}'}"
+        if each.fix:
+            yield f"    hint: {each.fix}"
+    if len(problems) > MAX_PROBLEMS:
+        yield f"{len(problems) - MAX_PROBLEMS:,} more problems; to list all of them, add --output json"
+
+
+def _get_verdict(seen: FederationState) -> str:
+    if seen.healthy:
+        return "healthy"
+    has_errors = any(each.severity == "error" for each in seen.problems)
+    return "not healthy" if has_errors else "not known to be healthy, because some data can't be read"
 
 
 def _describe_versions(seen: FederationState) -> Iterator[str]:

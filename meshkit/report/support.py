@@ -15,8 +15,8 @@ def create_reports(bundle: Bundle) -> Iterator[File]:
     """Yield the output of ``status``, ``check`` and ``check --deep``, and the results of scheduled probes, as files."""
     if bundle.state:
         yield File("status.json", "output of meshkit status", _json(status.as_json(bundle.state)))
-        yield File("checks.txt", "output of meshkit check", checks.as_text(bundle.checks) + "\n")
-        yield File("checks.json", "output of meshkit check as data", _json(checks.as_json(bundle.checks)))
+        yield File("checks.txt", "output of meshkit check", checks.as_text(bundle.state.checks) + "\n")
+        yield File("checks.json", "output of meshkit check as data", _json(checks.as_json(bundle.state.checks)))
     if bundle.examination:
         yield File("doctor.txt", "output of meshkit check --deep", doctor.as_text(bundle.examination) + "\n")
         yield File("doctor.json", "output of meshkit check --deep as data", _json(doctor.as_json(bundle.examination)))

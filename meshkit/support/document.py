@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from meshkit.model.federation import CheckResult, FederationState
+from meshkit.model.federation import FederationState
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.trace.issues import DoctorReport
 
@@ -35,7 +35,6 @@ class Bundle:
     made_at: datetime
     since_s: float
     state: FederationState | None
-    checks: tuple[CheckResult, ...]
     examination: DoctorReport | None
     outcome: ProbeReport | None
     files: tuple[File, ...]

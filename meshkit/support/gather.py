@@ -25,16 +25,15 @@ from meshkit.consul.capabilities import API_GATEWAYS
 from meshkit.errors import MeshkitError
 from meshkit.events import Progress
 from meshkit.federation.context import Context
-from meshkit.federation.drift import create_finder
-from meshkit.federation.observe import observe
 from meshkit.federation.server_versions import find_oldest_version
+from meshkit.health import doctor, reader
+from meshkit.health.evaluator import evaluate
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import results
 from meshkit.support import clusters
 from meshkit.support.clusters import create_file
 from meshkit.support.document import Bundle, File, UnavailableItem
 from meshkit.support.redaction import Redactor
-from meshkit.trace import doctor
 
 T = TypeVar("T")
 TASK = "support bundle"
@@ -70,10 +69,9 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
         for name, why in unlisted.items()
     ]
     context.observe(Progress(TASK, "reading the status and running checks"))
-    state = _call_or_report(gaps, "status", lambda: observe(context, create_finder(context)))
-    checks = doctor.run_checks(context, state) if state else ()
+    observation = _call_or_report(gaps, "status", lambda: reader.read_federation(context, deep=True))
     context.observe(Progress(TASK, "tracing all paths"))
-    examination = _call_or_report(gaps, "doctor", lambda: doctor.examine(context, state))
+    examination = _call_or_report(gaps, "doctor", lambda: doctor.examine(context, observation))
     context.observe(Progress(TASK, "reading probe results"))
     outcome = _call_or_report(
         gaps, "probes", lambda: results.collect_results(context, context.federation.name, since_s)
@@ -86,8 +84,7 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
         context.federation.name,
         context.clock.now(),
         since_s,
-        state,
-        checks,
+        evaluate(observation) if observation else None,
         examination,
         outcome,
         tuple(part for part in parts if isinstance(part, File)),

@@ -34,6 +34,7 @@ PAGE_NAMES = {
     "kubectl_all": kubectl("CONTEXT"),
     "kubectl_origin": kubectl("CONTEXT", "NAMESPACE"),
     "expose": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
+    "restore": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
     "server_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} {SERVER_LOGS}",
     "describe_pod": f"{kubectl('CONTEXT', 'NAMESPACE')} describe pod POD",
     "pod_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} logs POD --all-containers --tail 50",

@@ -6,11 +6,11 @@ from meshkit.consul.config_entries import Intention
 from meshkit.federation.config_entries import service_intentions
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.federation.probe_targets import mesh_runs, targets
+from meshkit.health.doctor import create_route
 from meshkit.probes.control import runs
 from meshkit.probes.layers import GATEWAY, NETWORK, RPC
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.trace.doctor import create_route
 from meshkit.trace.mesh.collect.gather import Trace
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.result import Diagnosis

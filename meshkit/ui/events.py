@@ -14,8 +14,8 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.summary import Summary
 from meshkit.support.clusters import get_last_time
+from meshkit.ui.history import DAY_S
 from meshkit.ui.overview import Overview
-from meshkit.ui.paths import DAY_S
 
 # The minimum number and the minimum share of failed probes that make a time window an outage. An outage of 2 minutes is
 # over a tenth of a 15-minute window.
@@ -38,7 +38,13 @@ class Event:
 
 def list_events(seen: Overview, reported: Sequence[Event]) -> list[Event]:
     """Return the events of the last day, newest first. ``reported`` are the events that the clusters recorded."""
-    found = [*_find_outages(seen), *_find_silent(seen), *_find_new_certificates(seen), *reported]
+    found = [
+        *_find_outages(seen),
+        *_find_target_outages(seen),
+        *_find_silent(seen),
+        *_find_new_certificates(seen),
+        *reported,
+    ]
     return sorted((e for e in found if (e.end or seen.now) > seen.now - DAY_S), key=lambda e: -e.begin)
 
 
@@ -98,6 +104,29 @@ def _find_outages(seen: Overview) -> Iterator[Event]:
             clusters=(*names, destination),
             link=f"/path/{names[0]}/{destination}",
         )
+
+
+def _find_target_outages(seen: Overview) -> Iterator[Event]:
+    """Yield the outages of the probes that the user has named."""
+    for source, cluster in seen.clusters.items():
+        for series, last in cluster.results.value.others.items() if cluster.results.value else ():
+            is_down = last.failing >= MIN_FAILURES
+            outages = [(last.since, 0.0, last.reason)] if is_down else []
+            history = (cluster.targets.value or {}).get(series)
+            for windows in _group_outages(history.windows if history else ()):
+                end = windows[-1].begin + windows[-1].width_s
+                if not is_down or end < last.since:
+                    outages.append((windows[0].begin, end, windows[0].main_reason))
+            for begin, end, reason in outages:
+                yield Event(
+                    sign="✘",
+                    begin=begin,
+                    end=end,
+                    subject=f"{source} → {series.target}",
+                    text=f"probe {series.probe} {'failed' if end else 'fails'}: {REASONS.get(reason, reason)}",
+                    clusters=(source,),
+                    link=f"/cluster/{source}",
+                )
 
 
 def _group_outages(windows: Sequence[Summary]) -> Iterator[list[Summary]]:

@@ -10,7 +10,7 @@ from statistics import median
 
 from meshkit.expose.flows import Flow, add_flows, complete_flows
 from meshkit.expose.pod.names import DENIED, DRAINED, READY, UNREACHABLE
-from meshkit.ui.paths import MAX_LOSS, MIN_LOST, Path
+from meshkit.health.paths import MAX_LOSS, MIN_LOST, Path
 from meshkit.ui.traffic import UNKNOWN
 from meshkit.ui.world import Cluster
 

@@ -1,9 +1,9 @@
-"""Read the zones and nodes of a cluster for the page, and list their faults as problems."""
+"""Read the zones and nodes of a cluster for the page."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from meshkit.fleet.cluster import Cluster
@@ -11,11 +11,9 @@ from meshkit.fleet.session import AnySession
 from meshkit.probes.node_control import node_schedules, selection
 from meshkit.probes.nodes import diagnosis, node_report
 from meshkit.probes.nodes.fault import Fault
-from meshkit.probes.nodes.inventory import NODE, NOT_READY, SILENT
+from meshkit.probes.nodes.inventory import NODE
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.report.probes.nodes import describe_untested
 from meshkit.ui import world
-from meshkit.ui.problem import Problem, Severity
 
 READ_PER_S = 20.0
 """Nodes whose results the page reads per second, on average."""
@@ -49,20 +47,6 @@ def get_report(clusters: Mapping[str, world.Cluster], name: str) -> NodeReport |
     """Return a cluster's report, in which faults name their possible causes in other clusters."""
     own = clusters[name].nodes.value
     return replace(own, faults=tuple(diagnosis.add_causes(_list_faults(clusters)))) if own else None
-
-
-def find_problems(clusters: Mapping[str, world.Cluster]) -> Iterator[Problem]:
-    """Yield the faults that don't result from others, and the nodes whose agents have stopped reporting."""
-    for fault in diagnosis.add_causes(_list_faults(clusters)):
-        if not fault.causes:
-            severity: Severity = "error" if fault.is_down else "warning"
-            yield Problem(severity, fault.cluster, fault.text, link=f"/cluster/{fault.cluster}")
-    for name, cluster in clusters.items():
-        report = cluster.nodes.value
-        if report and report.rows and not cluster.nodes.error:
-            lost = [node for node in report.nodes[name] if node.untested in (NOT_READY, SILENT)]
-            for _, text in describe_untested(lost):
-                yield Problem("warning", name, text, link=f"/cluster/{name}")
 
 
 def _list_faults(clusters: Mapping[str, world.Cluster]) -> list[Fault]:

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from itertools import groupby
 
 from meshkit.deploy import release_status
 from meshkit.deploy.outcomes import RUNNING, ReleaseStatus
-from meshkit.report.formatting import count
-from meshkit.ui.problem import Problem
 from meshkit.ui.world import Cluster
 
 UNKNOWN = "unknown"
@@ -42,13 +40,3 @@ def find_releases(clusters: Mapping[str, Cluster], now: float) -> tuple[Release,
     ]
     found = [Release(title, tuple(group)) for title, group in groupby(statuses, lambda s: f"{s.namespace}/{s.name}")]
     return tuple(sorted(found, key=lambda release: (not release.is_running, not release.faulty)))
-
-
-def find_problems(releases: Sequence[Release]) -> Iterator[Problem]:
-    """Yield a warning for each release whose last rollout has ended before all clusters were up to date."""
-    for release in releases:
-        if release.faulty and not release.is_running:
-            first, *others = sorted(release.faulty, key=lambda each: each.state == "behind")
-            more = f"; not up to date in {count(len(others), 'other cluster')}" if others else ""
-            text = f"{first.state} in {first.cluster}: {first.detail}{more}"
-            yield Problem("warning", release.title, text, link="/releases")

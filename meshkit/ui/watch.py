@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import threading
 from collections import defaultdict
@@ -10,13 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from http import HTTPStatus
 from itertools import chain
 from typing import Any
+from urllib.parse import quote
 
 from meshkit.consul.config_entries import Intention
-from meshkit.deploy.release_status import Sighting, read_sightings
-from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import observe
 from meshkit.federation.config_entries import service_intentions
 from meshkit.federation.context import Context
@@ -24,19 +22,21 @@ from meshkit.federation.drift import list_differences
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.concurrent_calls import MAX_CALLS, call_all
 from meshkit.fleet.session import AnySession
+from meshkit.health import paths, reader
+from meshkit.health.paths import AgentResults
 from meshkit.model.federation import DatacenterState
-from meshkit.probes.agent.recent import COLUMNS, RecentSeries
 from meshkit.probes.control import probe_agent, regions, sources
-from meshkit.probes.control.agent_names import AGENT_PORT
 from meshkit.probes.layers import LAYERS, MESH, NETWORK
+from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
 from meshkit.trace.mesh import catalog
 from meshkit.trace.mesh.evidence import Instance
 from meshkit.ui.events import Event, parse_revision, parse_warning
+from meshkit.ui.exposures import ExposureReader
+from meshkit.ui.history import DAY_S, History
 from meshkit.ui.nodes import NodeReader
 from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
-from meshkit.ui.paths import DAY_S, AgentResults, History, evaluate_paths
 from meshkit.ui.traffic import TrafficReader
 from meshkit.ui.world import World
 
@@ -53,9 +53,14 @@ GROUPING_S = 60.0
 DETAILS_S = 10.0
 """The timeout for reading a single view's values from several clusters, in seconds."""
 
+MAX_NAMED_PROBES = 20
+"""The number of named probes whose last day is read from each agent."""
+
 JITTER = 0.1
 
 Parts = Sequence[tuple[str, float, Callable[[], Any]]]
+Store = Callable[[str, float, Callable[[], Any]], bool]
+"""A function that reads and stores a part, and returns whether that worked."""
 
 
 @dataclass(frozen=True)
@@ -63,7 +68,7 @@ class Intervals:
     """Seconds between two reads of the agents' last results, the clusters' state, the last day and the proxies."""
 
     results_s: float = 5.0
-    state_s: float = 60.0
+    state_s: float = 20.0
     history_s: float = 300.0
     traffic_s: float = 2.0
 
@@ -97,15 +102,18 @@ class ClusterWatcher:
             results = "results", every.results_s, partial(self._read_results, dc)
             history = "history", every.history_s, partial(self._read_history, dc)
             state = "state", every.state_s, partial(self._read_state, dc)
-            latest = [results, ("releases", every.results_s, partial(self._read_releases, dc))]
+            latest = [results, ("releases", every.results_s, partial(reader.read_releases, self._context, dc))]
             # The history of groups depends on the clusters' state. Reading the state can take 10 s, which must not
             # delay the results.
             nodes = "nodes", 2 * every.results_s, NodeReader(self._context, dc, self._world.now, every.state_s).read
-            threads = (latest, [state, history, nodes]) if self._is_grouped else ([*latest, history], [state, nodes])
+            threads: Sequence[Parts]
+            if self._is_grouped:
+                threads = (latest, [state, history, nodes])
+            else:
+                targets = "targets", every.history_s, partial(self._read_targets, dc)
+                threads = ([*latest, history, targets], [state, nodes])
             for parts in (*threads, *self._list_more_threads(dc)):
-                thread = threading.Thread(target=self._repeat, args=(dc.name, parts), name=f"watch {dc.name}")
-                thread.daemon = True
-                thread.start()
+                self._start_thread(dc.name, partial(self._world.read, dc.name), parts)
 
     def stop(self) -> None:
         """Stop all threads without waiting for them. Threads that wait for a cluster end with the process."""
@@ -140,8 +148,11 @@ class ClusterWatcher:
         now = self._world.now()
         return ProbeReport(self._world.federation.name, now - since_s, now, tuple(windows), floors=floors)
 
-    def _repeat(self, name: str, parts: Parts) -> None:
-        """Read the parts of a cluster's data until ``stop`` is called. After failures, wait longer.
+    def _start_thread(self, name: str, store: Store, parts: Parts) -> None:
+        threading.Thread(target=self._repeat, args=(store, parts), name=f"watch {name}", daemon=True).start()
+
+    def _repeat(self, store: Store, parts: Parts) -> None:
+        """Read parts of the data until ``stop`` is called. After failures, wait longer.
 
         Each part has a name, an interval and a function that reads it.
         """
@@ -154,7 +165,7 @@ class ClusterWatcher:
             for part, interval_s, work in parts:
                 if due[part] > self._world.now() or self._stopped.is_set():
                     continue
-                failures[part] = 0 if self._world.read(name, part, interval_s, work) else failures[part] + 1
+                failures[part] = 0 if store(part, interval_s, work) else failures[part] + 1
                 wait_s = get_wait_s(interval_s, failures[part])
                 due[part] = self._world.now() + wait_s * random.uniform(1 - JITTER, 1 + JITTER)  # noqa: S311
             self._stopped.wait(max(0.05, min(due.values()) - self._world.now()))
@@ -165,15 +176,6 @@ class ClusterWatcher:
         revisions = kube.list_metadata("Secret", dc.namespace, selector="owner=helm")
         return [parse_warning(dc.name, each) for each in warnings] + [parse_revision(dc.name, r) for r in revisions]
 
-    def _read_releases(self, dc: Cluster) -> Sequence[Sighting]:
-        kube = self._context.kube[dc.name]
-        try:
-            return read_sightings(kube)
-        except ForbiddenError:
-            if not self._world.selection:  # Consul's namespace has no releases
-                raise
-            return read_sightings(kube, dc.namespace)
-
     def _read_state(self, dc: Cluster) -> DatacenterState:
         if not self._world.clusters[dc.name].region:
             with suppress(MeshkitError):
@@ -182,10 +184,7 @@ class ClusterWatcher:
             return self._observe(dc)
 
     def _observe(self, dc: Cluster) -> DatacenterState:
-        version = self._context.kube[dc.name].version()
-        return DatacenterState(
-            dc.name, dc.context, primary=False, namespace=dc.namespace, version=version, platform=dc.platform
-        )
+        return reader.read_plain_state(self._context, dc)
 
     def _list_more_threads(self, _dc: Cluster, /) -> Sequence[Parts]:
         return ()
@@ -196,11 +195,14 @@ class ClusterWatcher:
     def _read_results(self, dc: Cluster) -> AgentResults:
         if self._has_no_agent(dc):
             return AgentResults({})
+        history = self._world.clusters[dc.name].history.value or {}
+        usual_s = {name: each.median_s for name, each in history.items()}
         try:
-            found = AgentResults.parse(self._ask_agent(dc, "/recent"), self._world.now())
-        except NotFoundError:
-            found = AgentResults.parse(_convert_view(self._ask_agent(dc, "/view")), self._world.now())
-        return evaluate_paths(dc.name, found, self._world.clusters[dc.name].history.value or {})
+            return paths.read_results(dc.name, partial(self._ask_agent, dc), self._world.now(), usual_s)
+        except MeshkitError:
+            if reader.has_schedule(self._context, dc):
+                raise
+            return AgentResults({})
 
     def _read_history(self, dc: Cluster) -> Mapping[str, History]:
         """Return the results of the last day on the highest layer that is probed."""
@@ -216,6 +218,16 @@ class ClusterWatcher:
             windows[summary.series.destination].append(summary)
         return {name: History.create(found) for name, found in windows.items()}
 
+    def _read_targets(self, dc: Cluster) -> Mapping[Series, History]:
+        """Return the results of the last day for the probes that the user has named."""
+        results = self._world.clusters[dc.name].results.value
+        names = sorted({series.probe for series in results.others}) if results else []
+        windows = defaultdict(list)
+        for name in names[:MAX_NAMED_PROBES]:
+            for summary in self._read_windows(dc, DAY_S, probe=name):
+                windows[replace(summary.series, source=dc.name)].append(summary)
+        return {series: History.create(found) for series, found in windows.items()}
+
     def _read_group_history(self, dc: Cluster, layer: str) -> Mapping[str, History]:
         """Return the history of the paths that represent a group, without windows, which would take 100 MB."""
         end = self._world.now() + GROUPING_S
@@ -230,27 +242,21 @@ class ClusterWatcher:
         """Return an agent's results of the last ``since_s`` seconds, optionally of one probe or destination."""
         if self._has_no_agent(dc):
             return []
-        query = "".join(f"&{name}={value}" for name, value in (("probe", probe), ("to", to)) if value)
+        query = "".join(f"&{name}={quote(value)}" for name, value in (("probe", probe), ("to", to)) if value)
         document = self._ask_agent(dc, f"/results?since={self._world.now() - since_s:.0f}{query}")
         try:
             windows = map(Summary.from_json, document["windows"])
             # Agents with results format 0 ignore the query.
             return [w for w in windows if probe in ("", w.series.probe) and to in ("", w.series.destination)]
         except (KeyError, TypeError, ValueError, AttributeError) as error:
-            raise UnreachableError("can't parse the response of the probe agent", scope=dc.name) from error
+            raise UnreachableError(paths.UNPARSABLE, scope=dc.name) from error
 
     def _ask_agent(self, dc: Cluster, path: str) -> Any:
         """Return a JSON document from the agent. Use the same pod until a request fails."""
         pod = self._pods.pop(dc.name, "") or sources.find_agent_pod(self._context, dc)
-        status, body = self._context.kube[dc.name].pod_get(pod, dc.namespace, AGENT_PORT, path)
-        if status != HTTPStatus.OK:
-            kind = NotFoundError if status == HTTPStatus.NOT_FOUND else UnreachableError
-            raise kind(f"the probe agent returned HTTP status {status}", scope=dc.name)
+        document = reader.read_agent_page(self._context, dc, pod, path)
         self._pods[dc.name] = pod
-        try:
-            return json.loads(body)
-        except ValueError as error:
-            raise UnreachableError("can't parse the response of the probe agent", scope=dc.name) from error
+        return document
 
 
 class Watcher(ClusterWatcher):
@@ -261,6 +267,12 @@ class Watcher(ClusterWatcher):
     def __init__(self, world: World, context: Context, intervals: Intervals | None = None) -> None:
         super().__init__(world, context, intervals)
         self._neighbors = {dc.name: (dc, neighbor) for dc, neighbor in observe.find_neighbors(context.clusters)}
+
+    def start(self) -> None:
+        """Start all threads, and one for the exposures."""
+        exposures = "exposures", 2 * self._intervals.results_s, ExposureReader(self._context).read
+        self._start_thread("exposures", lambda _, *part: self._world.read_exposures(*part), [exposures])
+        super().start()
 
     def read_drift(self, name: str) -> None:
         """Compare a datacenter with the desired state. Do this only when a user requests it, because it runs helm."""
@@ -280,18 +292,8 @@ class Watcher(ClusterWatcher):
         return call_all({name: partial(read, name) for name in names}, DETAILS_S)[0]
 
     def _observe(self, dc: Cluster) -> DatacenterState:
-        return observe.read_datacenter(self._context, *self._neighbors[dc.name])
+        return reader.read_datacenter(self._context, *self._neighbors[dc.name])
 
     def _list_more_threads(self, dc: Cluster, /) -> Sequence[Parts]:
-        reader = TrafficReader(self._context, self._context.get_cluster(dc.name))
-        return [[("traffic", self._intervals.traffic_s, reader.read)]]
-
-
-def _convert_view(view: Any) -> dict[str, Any]:
-    """Return the page ``/recent`` for an agent that has only ``/view``, with the latest window of each series."""
-    recent = RecentSeries()
-    try:
-        recent.add([replace(Summary.from_json(window), begin=view["now"]) for window in view["windows"]])
-        return {"now": view["now"], "columns": COLUMNS, "rows": list(recent.get_rows(()))}
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
-        raise UnreachableError("can't parse the response of the probe agent") from error
+        traffic = TrafficReader(self._context, self._context.get_cluster(dc.name))
+        return [[("traffic", self._intervals.traffic_s, traffic.read)]]

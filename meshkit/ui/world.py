@@ -12,10 +12,13 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
 from meshkit.deploy.release_status import Sighting
-from meshkit.errors import MeshkitError
+from meshkit.errors import ForbiddenError, MeshkitError
+from meshkit.health.paths import AgentResults
 from meshkit.model.federation import Datacenter, DatacenterState, Federation
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.ui.paths import AgentResults, History
+from meshkit.probes.probe import Series
+from meshkit.trace.exposed.summary import ExposureSummary
+from meshkit.ui.history import History
 from meshkit.ui.traffic import ClusterTraffic
 
 T = TypeVar("T")
@@ -33,6 +36,7 @@ class Part(Generic[T]):
     hint: str = ""
     interval_s: float = 60.0
     failed_since: float = 0.0
+    is_forbidden: bool = False
 
     def is_outdated(self, now: float) -> bool:
         """Return whether the value is too old to show the current state."""
@@ -49,6 +53,8 @@ class Cluster:
     state: Part[DatacenterState] = Part()
     history: Part[Mapping[str, History]] = Part()
     """The results of the last day by destination."""
+    targets: Part[Mapping[Series, History]] = Part()
+    """The results of the last day for the probes that the user has named."""
     drift: Part[tuple[str, ...]] = Part()
     traffic: Part[ClusterTraffic] = Part()
     releases: Part[Sequence[Sighting]] = Part()
@@ -71,6 +77,8 @@ class World:
         self.federation = federation
         self.now = now
         self.selection = selection
+        self.exposed: Part[ExposureSummary] = Part()
+        """The issues of the exposures. They belong to no single cluster, because a path has two ends."""
         self.version = 0
         self.asked_at = now()
         self._clusters = {dc.name: Cluster(dc) for dc in federation.datacenters}
@@ -84,14 +92,15 @@ class World:
 
     def read(self, name: str, part: str, interval_s: float, work: Callable[[], Any]) -> bool:
         """Read a part of a cluster's data, and store the part or the error. Return whether reading succeeded."""
-        held: Part[Any] = getattr(self.clusters[name], part)
-        try:
-            found = Part(work(), self.now(), interval_s=interval_s)
-        except MeshkitError as error:
-            since = held.failed_since or self.now()
-            found = replace(held, error=error.text, hint=error.hint, interval_s=interval_s, failed_since=since)
+        found = self._refresh(getattr(self.clusters[name], part), interval_s, work)
         self.update(name, **{part: found})
         return not found.error
+
+    def read_exposures(self, interval_s: float, work: Callable[[], ExposureSummary]) -> bool:
+        """Read the issues of the exposures like ``read``."""
+        self.exposed = self._refresh(self.exposed, interval_s, work)
+        self.touch()
+        return not self.exposed.error
 
     def update(self, name: str, **changes: Any) -> None:
         """Replace parts of a cluster, and wake up all requests that wait."""
@@ -110,3 +119,16 @@ class World:
         with self._changed:
             self._changed.wait_for(lambda: self.version != version, timeout_s)
             return self.version
+
+    def _refresh(self, held: Part[T], interval_s: float, work: Callable[[], T]) -> Part[T]:
+        try:
+            return Part(work(), self.now(), interval_s=interval_s)
+        except MeshkitError as error:
+            return replace(
+                held,
+                error=error.text,
+                hint=error.hint,
+                interval_s=interval_s,
+                failed_since=held.failed_since or self.now(),
+                is_forbidden=isinstance(error, ForbiddenError),
+            )

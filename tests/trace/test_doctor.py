@@ -8,7 +8,7 @@ import pytest
 
 from fakes.shop import Shop
 from meshkit.errors import ForbiddenError
-from meshkit.trace.doctor import examine
+from meshkit.health.doctor import examine
 from meshkit.trace.issues import DoctorReport
 from meshkit.trace.mesh.diagnosis import diagnose
 
@@ -90,9 +90,9 @@ def test_examine_is_incomplete_if_a_part_fails(shop: Shop, monkeypatch: pytest.M
     def refuse(*_: Any) -> None:
         raise ForbiddenError("permission denied")
 
-    monkeypatch.setattr("meshkit.trace.doctor._trace", lambda *_: diagnose(shop.trace()))
+    monkeypatch.setattr("meshkit.health.doctor._trace", lambda *_: diagnose(shop.trace()))
     assert examined(shop).is_complete
-    monkeypatch.setattr(f"meshkit.trace.doctor.{part}", refuse)
+    monkeypatch.setattr(f"meshkit.health.doctor.{part}", refuse)
     found = examined(shop)
 
     assert not found.is_complete

@@ -8,7 +8,8 @@ import pytest
 
 from meshkit.errors import UnreachableError
 from meshkit.probes.agent.recent import COLUMNS
-from meshkit.ui.paths import AgentResults, History, Path, evaluate_paths
+from meshkit.ui.history import History
+from meshkit.health.paths import AgentResults, Path, evaluate_paths
 
 HEALTHY = {"at": 990.0, "sent": 60, "failed": 0, "failing": 0, "since": 0.0, "reason": "", "median_s": 0.07}
 

@@ -33,7 +33,8 @@ from meshkit.trace.result import Diagnosis
 from meshkit.ui.actions import Actions
 from meshkit.ui.events import Event
 from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
-from meshkit.ui.paths import AgentResults, History, evaluate_paths
+from meshkit.ui.history import History
+from meshkit.health.paths import AgentResults, evaluate_paths
 from meshkit.ui.watch import Watcher
 from meshkit.ui.world import Part, World
 from report.probe_reports import create_report

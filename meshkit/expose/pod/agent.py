@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPException
 
-from meshkit.expose.pod import counters, envoy, peers, readers, routing, silent_pods
+from meshkit.expose.pod import counters, envoy, outcomes, peers, readers, refusals, routing, self_tests, silent_pods
 from meshkit.expose.pod.detours import DetourPlanner
 from meshkit.expose.pod.endings import Endings
 from meshkit.expose.pod.hosts import HostChecker
@@ -21,12 +21,13 @@ from meshkit.expose.pod.names import (
     CONFIG_KEY,
     MEMBER_LABEL,
     PROXY,
+    READY,
     RULES,
 )
 from meshkit.expose.pod.peers import PeerWatcher
-from meshkit.expose.pod.refusals import Refusals
 from meshkit.expose.pod.routing import Routing, Routings
-from meshkit.expose.pod.view import Import, Json, View
+from meshkit.expose.pod.status import DestinationStatus, ProxyStatus
+from meshkit.expose.pod.view import Import, View
 from meshkit.pods.inside.errors import ProgramError
 
 RETRY_S = 0.5
@@ -45,12 +46,15 @@ class Agent:
         self.routings: Routings = {}
         self.errors: dict[str, str] = {}
         self.endings = Endings()
-        self._refusals = Refusals()
+        self._refusals = refusals.Refusals()
+        self._outcomes = outcomes.OutcomeTracker()
+        self._names = self_tests.NameTester(self.view)
+        self._applications = self_tests.ApplicationTester(self.view)
         self._files = envoy.Files()
         self._peers: dict[str, PeerWatcher] = {}
         self._planners: dict[str, DetourPlanner] = {}
         self._changed = threading.Event()
-        self._is_ready = False
+        self.has_started = False
 
     def start(self) -> None:
         """Start all tasks."""
@@ -67,7 +71,10 @@ class Agent:
             "gateways": partial(silent_pods.resolve_gateways, self.view),
             "hosts": HostChecker(self.view),
             "jwt": readers.KeyReader(self.view),
-            "limits": self._read_refusals,
+            "counters": self._read_counters,
+            "services": readers.ServiceReader(self.view),
+            "names": self._test_names,
+            "applications": self._applications,
         }
         loops: dict[str, Callable[[], None]] = {"envoy": self._apply_changes, "pods": self._check_pods}
         for tasks, pause_s in ((watches, 0.1), (polls, POLL_S), (loops, 0)):
@@ -76,12 +83,12 @@ class Agent:
 
     def is_ready(self) -> bool:
         """Return whether the proxy has started. It stays ready during outages, because it then fails over."""
-        if not self._is_ready and self.applied.is_complete and not self._files.find_unapplied():
+        if not self.has_started and self.applied.is_complete and not self._files.find_unapplied():
             # The first polls can precede Envoy's listener.
-            self._is_ready = all(not each.problem or each.polls > FIRST_POLLS for each in self._peers.copy().values())
-        return self._is_ready
+            self.has_started = all(not each.problem or each.polls > FIRST_POLLS for each in self._peers.copy().values())
+        return self.has_started
 
-    def get_status(self) -> Json:
+    def get_status(self) -> ProxyStatus:
         """Return what Envoy has applied, the states of all ports, and the open requests by Envoy's cluster."""
         view = self.applied
         return {
@@ -91,13 +98,7 @@ class Agent:
             "errors": self.errors.copy(),
             "certificate_expires": view.leaf.get("ValidBefore", ""),
             "exports": {each["key"]: view.get_state(each) for each in view.exports},
-            "imports": {
-                each["key"]: {
-                    name: found._asdict() | {"weight": self._get_weights(each).get(name, 0)}
-                    for name, found in routing.find_destinations(view, each, self._get_watchers(each)).items()
-                }
-                for each in view.imports
-            },
+            "imports": {each["key"]: self._describe_import(view, each) for each in view.imports},
             "open": counters.count_open(),
             "silent_pods": sorted(address for address, _ in view.silent_pods),
             "detours": sorted(
@@ -106,6 +107,8 @@ class Agent:
             "has_old_pods": view.has_old_pods,
             "limits": dict(view.limits),
             "reached_limits": self._refusals.list_recent(),
+            "name_failures": dict(self._names.failures),
+            "outcomes": self._outcomes.find_failures(),
         }
 
     def drain(self) -> None:
@@ -138,9 +141,44 @@ class Agent:
             self.errors.pop(name, None)
         self._changed.set()
 
-    def _read_refusals(self) -> None:
-        with suppress(OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
-            self._refusals.read()
+    def _describe_import(self, view: View, port: Import) -> dict[str, DestinationStatus]:
+        watchers = self._get_watchers(port)
+        return {
+            name: DestinationStatus(
+                state=found.state,
+                rtt_s=found.rtt_s,
+                detail=found.detail,
+                weight=self._get_weights(port).get(name, 0),
+                failure=watchers[name].get_failure(port["key"]),
+            )
+            for name, found in routing.find_destinations(view, port, watchers).items()
+        }
+
+    def _read_counters(self) -> None:
+        try:
+            found = envoy.read_stats(f"{refusals.PATTERN}|{outcomes.PATTERN}|{self_tests.PATTERN}", "Counters")
+        except (OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
+            return
+        self._refusals.add(found)
+        self._applications.add_counters(found)
+        view = self.applied
+        ports = [(each, self._list_used_clusters(view, each)) for each in view.imports]
+        self._outcomes.add(ports, found, self.endings.refused.copy())
+
+    def _list_used_clusters(self, view: View, port: Import) -> list[str]:
+        """Return the clusters whose responses reach a port's callers. Leave out those with a known problem."""
+        key = port["key"]
+        if self.routings.get(key, Routing()).spares:
+            return [f"overflow.{key}"]
+        return [
+            f"to.{key}.{name}"
+            for name, each in self._describe_import(view, port).items()
+            if each["weight"] and each["state"] == READY and not each["failure"]
+        ]
+
+    def _test_names(self) -> None:
+        if self.has_started:  # until then, the imported Services may have no endpoints
+            self._names()
 
     def _check_pods(self) -> None:
         check = silent_pods.PodChecker(self.view)

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.endings import Endings
 from meshkit.expose.pod.names import READY
+from meshkit.expose.pod.status import ProxyStatus
 from meshkit.expose.pod.view import Export, Import, Json, View
 from meshkit.pods.inside import prometheus
 from meshkit.pods.inside.prometheus import Buckets, Labels, MetricFamily
@@ -63,7 +64,7 @@ def count_open() -> dict[str, int]:
     return dict(+found)
 
 
-def create_page(view: View, status: Json, stats: Json, endings: Endings) -> Json:
+def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) -> Json:
     """Return the counters since Envoy's start for each imported port and serving datacenter, with their states.
 
     ``served`` has those of each exported port. ``cut`` has the failures that callers' proxies can't see, by caller.

@@ -17,7 +17,7 @@ from meshkit.expose.pod.envoy_clusters import (
 )
 from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.expose.pod.envoy_parts import TYPES, create_header, typed
-from meshkit.expose.pod.names import ALIVE, DIRECT_HEADER, LOSS_HEADER, SERVICE_HEADER, STATUS
+from meshkit.expose.pod.names import ALIVE, DIRECT_HEADER, FAILURE, LOSS_HEADER, SERVICE_HEADER, STATUS
 from meshkit.expose.pod.routing import Routing, Routings
 from meshkit.expose.pod.view import Export, Import, Json, View
 
@@ -190,7 +190,8 @@ def _overflow(port: Import, routing: Routing) -> Json:
 
 def _create_status_routes(view: View) -> list[Json]:
     """Return the routes for the exports' states. Send only changed states, because peers ask several times a second."""
-    states = json.dumps({each["key"]: view.get_state(each) for each in view.exports})
+    failures = {FAILURE.format(key): why for key, why in sorted(view.failures.items())}
+    states = json.dumps({each["key"]: view.get_state(each) for each in view.exports} | failures)
     callers = {identity: name for each in view.exports for identity, name in each["callers"].items()}
     tag = hashlib.sha256(states.encode()).hexdigest()[:16]
     unchanged = _match(STATUS)

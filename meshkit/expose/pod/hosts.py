@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import socket
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from meshkit.expose.pod.names import PROXY
 from meshkit.expose.pod.view import Export, View
@@ -50,12 +52,13 @@ class HostChecker:
         except OSError:
             return False
         with connection, suppress(OSError, EOFError):
-            if export["protocol"] == "tcp" and (greeting := blocking.listen(connection, self._get_patience_s(export))):
-                if catalog.recognize(greeting) in catalog.RISKS:
-                    self._greeters[export["key"]] = time.monotonic() + CAREFUL_S
-                _, answer = blocking.leave(connection, greeting, Hello(PROXY), TIMEOUT_S)
-                return not (answer and answer.outcome == "refused")
+            if export["protocol"] == "tcp":
+                return answer_greeting(connection, self._get_patience_s(export), partial(self._spare, export["key"]))
         return True
+
+    def _spare(self, key: str, protocol: str) -> None:
+        if protocol in catalog.RISKS:
+            self._greeters[key] = time.monotonic() + CAREFUL_S
 
     def _get_patience_s(self, export: Export) -> float:
         key = export["key"]
@@ -63,3 +66,12 @@ class HostChecker:
             return CAREFUL_S
         self._counts[key] = self._counts.get(key, 0) + 1
         return PATIENT_S if self._counts[key] % PATIENT_CHECKS == 1 else LISTEN_S
+
+
+def answer_greeting(connection: socket.socket, wait_s: float, notice: Callable[[str], None] = lambda _: None) -> bool:
+    """Leave a server that speaks first, and pass its protocol to ``notice``. Return False if the server refuses."""
+    if not (greeting := blocking.listen(connection, wait_s)):
+        return True
+    notice(catalog.recognize(greeting))
+    _, answer = blocking.leave(connection, greeting, Hello(PROXY), TIMEOUT_S)
+    return not (answer and answer.outcome == "refused")

@@ -3,6 +3,9 @@
 PROXY = "meshkit-proxy"
 """The name of the Deployment, and of its Service, Secret, ConfigMap and other objects."""
 
+PROXY_LABEL = "meshkit.dev/proxy"
+"""The label of the proxies' pods and of all their objects. Its value is ``true``."""
+
 RULES = "meshkit-traffic"
 """The ConfigMap with drained datacenters and weights."""
 
@@ -71,3 +74,8 @@ UNKNOWN = "not exposed"
 
 NO_KEYS = "no keys for JWTs"
 NO_HOST = "host unreachable"
+
+FAILURE = "{}.failure"
+"""Among the states that a proxy reports to others: the key for why it can't connect to a port's application."""
+
+REFUSED = "Connection refused"

@@ -8,11 +8,13 @@ from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException
 
-from meshkit.expose.pod import counters
+from meshkit.expose.pod import counters, health
 from meshkit.expose.pod.agent import Agent
 from meshkit.expose.pod.names import AGENT_PORT
+from meshkit.expose.pod.status import ProxyStatus
 from meshkit.expose.pod.trial_requests import send_request
 from meshkit.expose.pod.view import Json
+from meshkit.pods.inside import prometheus
 from meshkit.pods.inside.server import Handler, Page, Server, create_json_page, create_text_page
 
 Query = Mapping[str, str]
@@ -40,14 +42,23 @@ class PageServer(Server):
         return create_text_page("")
 
     def _get_metrics(self, _query: Query) -> Page:
-        datacenter = self.agent.applied.config.get("datacenter", "")
-        return create_text_page(counters.format_metrics(datacenter, self._read_traffic()))
+        """Return the metrics. If Envoy doesn't respond, they report that, because the pod still gets connections."""
+        agent = self.agent
+        view = agent.applied
+        try:
+            status = agent.get_status()
+            traffic = counters.format_metrics(view.config.get("datacenter", ""), self._count_traffic(status))
+        except (OSError, HTTPException):
+            status = None
+            traffic = ""
+        gauges = health.create_families(view, status, has_started=agent.has_started)
+        return create_text_page(traffic + prometheus.format_metrics(gauges))
 
     def _get_status(self, _query: Query) -> Page:
         return create_json_page(self.agent.get_status())
 
     def _get_traffic(self, _query: Query) -> Page:
-        return create_json_page(self._read_traffic())
+        return create_json_page(self._count_traffic(self.agent.get_status()))
 
     def _send_request(self, query: Query) -> Page:
         for port in self.agent.applied.imports:
@@ -55,9 +66,8 @@ class PageServer(Server):
                 return create_json_page(send_request(port, query.get("path", "/")))
         return create_text_page("unknown port", HTTPStatus.NOT_FOUND)
 
-    def _read_traffic(self) -> Json:
-        agent = self.agent
-        return counters.create_page(agent.applied, agent.get_status(), counters.read_stats(), agent.endings)
+    def _count_traffic(self, status: ProxyStatus) -> Json:
+        return counters.create_page(self.agent.applied, status, counters.read_stats(), self.agent.endings)
 
 
 def _call(handler: Handler, query: Query) -> Page:

@@ -17,6 +17,7 @@ from meshkit.expose.pod.names import (
     DIRECT_HEADER,
     DRAINED,
     ERROR_HEADER,
+    FAILURE,
     LOSS_HEADER,
     READY,
     SERVICE_HEADER,
@@ -77,6 +78,10 @@ class PeerWatcher:
     def get_state(self, key: str) -> str:
         """Return the state of an export."""
         return self.problem or self.states.get(key, UNKNOWN)
+
+    def get_failure(self, key: str) -> str:
+        """Return why the peer can't connect to the application of an export, or an empty string."""
+        return "" if self.problem else self.states.get(FAILURE.format(key), "")
 
     def get_silence_s(self) -> float:
         """Return for how long requests have timed out. Other failures mean that the network still carries packets."""

@@ -11,13 +11,14 @@ from http.client import HTTPException
 from typing import Any
 from urllib.request import Request, urlopen
 
-from meshkit.expose.pod.names import PROXY
+from meshkit.expose.pod.names import PROXY, PROXY_LABEL
 from meshkit.expose.pod.view import Json, View
 from meshkit.pods.inside import client, kubernetes
 from meshkit.pods.inside.errors import ProgramError
 
 TIMEOUT_S = 5.0
 LEAF_S = 30.0
+SERVICES_S = 5.0
 KEYS_S = 300.0
 MAX_KEYS_BYTES = 1 << 20
 
@@ -31,6 +32,31 @@ def watch_data(resource: str, name: str) -> Iterator[Json]:
     """Yield the data of a ConfigMap or Secret while it exists."""
     for found in watch("api/v1", resource, fieldSelector=f"metadata.name={name}"):
         yield from (each["data"] for each in found)
+
+
+def list_services(**selectors: str) -> dict[str, Json]:
+    """Return the specs of this namespace's matching Services by name."""
+    found = kubernetes.ApiClient(kubernetes.find_server()).list_objects("api/v1", "services", **selectors)
+    return {each["metadata"]["name"]: each["spec"] for each in found}
+
+
+class ServiceReader:
+    """Reads the Services of the imports. It polls, because users who may expose Services may not watch them."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._due = 0.0
+
+    def __call__(self) -> None:
+        """Read the Services if that is due."""
+        names = {each["service"] for each in self._view.imports if each["service"]}
+        if not names or time.monotonic() < self._due:
+            return
+        found = list_services(labelSelector=f"{PROXY_LABEL}=true")
+        for name in names - found.keys():  # a chart's own Service has no label
+            found |= list_services(fieldSelector=f"metadata.name={name}")
+        self._view.services = {name: found.get(name, {}) for name in names}
+        self._due = time.monotonic() + SERVICES_S
 
 
 class ConsulReader:

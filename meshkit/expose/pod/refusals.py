@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import time
+from collections.abc import Mapping
 
-from meshkit.expose.pod import envoy
 from meshkit.expose.pod.names import MEMORY
 
 PATTERN = (
@@ -21,9 +22,9 @@ class Refusals:
         self._counts: dict[str, int] = {}
         self._reached_at: dict[str, float] = {}
 
-    def read(self) -> None:
-        """Read Envoy's counters once."""
-        counts = envoy.read_stats(PATTERN, "Counters")
+    def add(self, counters: Mapping[str, int]) -> None:
+        """Add a reading of Envoy's counters."""
+        counts = {name: count for name, count in counters.items() if re.search(PATTERN, name)}
         for name, count in counts.items():
             if count > self._counts.get(name, 0):
                 kind, _, rest = name.partition(".")

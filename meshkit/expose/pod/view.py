@@ -15,6 +15,7 @@ from meshkit.expose.pod.names import (
     NO_KEYS,
     NO_PODS,
     PROXY,
+    PROXY_LABEL,
     READY,
 )
 
@@ -26,11 +27,13 @@ class Import(TypedDict):
     """A port that this namespace calls. ``key`` is ``NAME.PORT``, and ``peers`` are identities by datacenter.
 
     ``outage_s`` is the silence that open connections survive, or 0 for the default. ``overflow`` has the statuses after
-    which a request is repeated in another datacenter.
+    which a request is repeated in another datacenter. ``service`` is the Service that selects the proxies.
     """
 
     key: str
     name: str
+    exposure: str
+    service: str
     hostname: str
     port: int
     protocol: str
@@ -45,6 +48,14 @@ class Member(TypedDict):
 
     service: str
     hostname: str
+
+
+class HeadlessService(TypedDict):
+    """A headless Service that this namespace serves, with the hostnames of its exposed members."""
+
+    exposure: str
+    service: str
+    members: list[str]
 
 
 class Export(TypedDict):
@@ -95,6 +106,8 @@ class View:
     rules: Json = field(default_factory=dict)
     credentials: Mapping[str, str] = field(default_factory=dict, repr=False)
     slices: Sequence[Json] | None = None
+    services: Mapping[str, Json] = field(default_factory=dict, compare=False)
+    """The spec of each import's Service by name. It is empty if the Service doesn't exist."""
     trust_domain: str = ""
     roots: str = ""
     leaf: Json = field(default_factory=dict, repr=False)
@@ -103,6 +116,8 @@ class View:
     addresses: Mapping[str, str] = field(default_factory=dict)
     jwks: Mapping[str, str] = field(default_factory=dict)
     failed_hosts: frozenset[str] = frozenset()
+    failures: Mapping[str, str] = field(default_factory=dict)
+    """Why connections to the applications fail, by export. Callers report these, but don't fail over."""
     gateway_pods: Sequence[Address] = ()
     silent_pods: frozenset[Address] = frozenset()
     ended_pods: frozenset[Address] = frozenset()
@@ -112,9 +127,9 @@ class View:
     @property
     def imports(self) -> Sequence[Import]:
         """Return the ports that this namespace calls."""
-        # Commit 011abee6 writes fewer keys.
+        defaults = {"service": "", "outage_s": 0, "overflow": []}  # released versions write fewer keys
         return [
-            cast("Import", {"hostname": each["name"], "outage_s": 0, "overflow": []} | each)
+            cast("Import", defaults | {"hostname": each["name"], "exposure": each["name"]} | each)
             for each in self.config.get("imports", ())
         ]
 
@@ -122,6 +137,11 @@ class View:
     def exports(self) -> Sequence[Export]:
         """Return the ports that this namespace serves."""
         return list(self.config.get("exports", ()))
+
+    @property
+    def headless_services(self) -> Sequence[HeadlessService]:
+        """Return the headless Services that this namespace serves."""
+        return list(self.config.get("headless", ()))
 
     @property
     def peers(self) -> Mapping[str, Peer]:
@@ -153,6 +173,14 @@ class View:
         """Return whether a datacenter must get no new requests for a service."""
         return datacenter in self.rules.get("drained", {}).get(name, ())
 
+    def has_entrance(self, port: Import) -> bool:
+        """Return whether an import's Service leads to its listener. Assume that until the Service has been read."""
+        spec = self.services.get(port["service"])
+        if spec is None:
+            return True
+        targets = {each["port"]: each.get("targetPort") for each in spec.get("ports") or ()}
+        return spec.get("selector") == {PROXY_LABEL: "true"} and targets.get(port["port"]) == port["listen"]
+
     def is_allowed(self, identity: str) -> bool:
         """Return whether the intentions let another proxy connect."""
         return next((action == "allow" for source, action in self.intentions or () if source in (identity, "*")), False)
@@ -181,6 +209,10 @@ class View:
     def find_proxies(self) -> list[Address]:
         """Return the addresses of the namespace's ready proxies."""
         return sorted({(each["addresses"][0], MESH_PORT) for each in self._list_ready(PROXY)})
+
+    def list_hostnames(self, service: str) -> set[str]:
+        """Return the hostnames of a headless Service's ready pods."""
+        return {each["hostname"] for each in self._list_ready(service) if each.get("hostname")}
 
     def has_several_nodes(self, export: Export) -> bool:
         """Return whether the ready pods of a Service are on different nodes."""

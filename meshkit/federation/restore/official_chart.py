@@ -23,8 +23,8 @@ from meshkit.federation.config_entries import compare_and_set, resource_store
 from meshkit.federation.context import Context
 from meshkit.federation.install import application_pods, hooks, workloads
 from meshkit.federation.rotation.tokens import SERVER_DESCRIPTION
-from meshkit.federation.steps.preflight import MAX_SKEW_S
 from meshkit.kubernetes import MANAGED, get_latest_start, has_condition, kubectl
+from meshkit.model.clocks import MAX_SKEW_S
 from meshkit.model.federation import Datacenter
 
 TASK = "restore"

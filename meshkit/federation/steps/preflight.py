@@ -30,12 +30,10 @@ from meshkit.federation.state.state_directory import State, known
 from meshkit.federation.steps import webhook
 from meshkit.kubernetes import kubectl, parse_version
 from meshkit.model.changes import Change
+from meshkit.model.clocks import find_skew
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect
 from meshkit.platforms.catalog import get_platform
-
-MAX_SKEW_S = 30
-"""The maximum difference in seconds between two clusters' clocks."""
 
 MINIMUM_VERSION = (1, 25)
 """The oldest supported Kubernetes version."""
@@ -288,14 +286,6 @@ def _check_identity(seen: Mapping[str, ClusterFacts]) -> Iterator[MeshkitError]:
 
 def _check_clocks(seen: Mapping[str, ClusterFacts]) -> Iterator[MeshkitError]:
     """Yield one error for the two clusters with the largest difference."""
-    if not seen:
-        return
-    ordered = sorted(seen.values(), key=lambda cluster: cluster.skew_s)
-    behind = ordered[0]
-    ahead = ordered[-1]
-    apart = ahead.skew_s - behind.skew_s
-    if apart > MAX_SKEW_S:
-        yield MeshkitError(
-            f"the clock of {behind.datacenter} is {apart:.0f} s behind that of {ahead.datacenter}",
-            hint="synchronize both clocks with NTP, because certificates and tokens depend on them",
-        )
+    if skew := find_skew({each.datacenter: each.skew_s for each in seen.values()}):
+        hint = "synchronize both clocks with NTP, because certificates and tokens depend on them"
+        yield MeshkitError(str(skew), hint=hint)

@@ -108,7 +108,7 @@ def _omit_old_servers(state: FederationState) -> FederationState:
     return replace(state, datacenters=datacenters)
 
 
-def _describe_failure(state: FederationState, checks: Sequence[check.Check]) -> str:
+def _describe_failure(state: FederationState, checks: Sequence[check.Check[FederationState]]) -> str:
     for result in check.run(state, checks):
         if result.verdict != "pass":
             return f'check "{result.check}" does not pass yet: {result.detail}'

@@ -45,13 +45,17 @@ class ApiClient:
         name = path.partition("?")[0].rpartition("/")[2]
         raise StatusError(f"{method} {name}: HTTP {response.status} {message}", response.status)
 
+    def list_objects(self, api: str, resource: str, **selectors: str) -> list[Object]:
+        """Return the matching objects of the pod's namespace from the API server's cache. Raise like ``request``."""
+        return list(self.request("GET", self._create_path(api, resource, resourceVersion="0", **selectors))["items"])
+
     def watch(self, api: str, resource: str, **selectors: str) -> Iterator[list[Object]]:
         """Yield the matching objects of the pod's namespace at once and after each change, for a minute.
 
         Raise ProgramError, or the errors of ``http.client`` and ``json``.
         """
         headers, trust = self._read_credentials()
-        path = f"/{api}/namespaces/{(self._account / 'namespace').read_text()}/{resource}?{urlencode(selectors)}"
+        path = self._create_path(api, resource, **selectors)
         where = urlsplit(self._server)
         with closing(client.Connection(where.hostname or "", where.port or 443, TIMEOUT_S, trust)) as connection:
             listed = json.load(connection.get(path, headers))
@@ -67,6 +71,9 @@ class ApiClient:
                 if event["type"] == "DELETED":
                     del objects[name]
                 yield list(objects.values())
+
+    def _create_path(self, api: str, resource: str, **query: str) -> str:
+        return f"/{api}/namespaces/{(self._account / 'namespace').read_text()}/{resource}?{urlencode(query)}"
 
     def _read_credentials(self) -> tuple[dict[str, str], client.ServerVerification]:
         """Return the headers of a request, and the verification of the API server."""

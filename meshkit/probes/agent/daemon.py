@@ -18,6 +18,7 @@ from meshkit.pods.inside.log import log_event
 from meshkit.pods.inside.prometheus import MetricFamily
 from meshkit.probes.agent import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
+from meshkit.probes.agent.expected_exposures import ExpectedExposures
 from meshkit.probes.agent.history import History
 from meshkit.probes.agent.metrics import Metrics, add_old_metrics
 from meshkit.probes.agent.open_window import OpenWindow
@@ -51,6 +52,7 @@ class AgentDaemon:
         self.last_window: Sequence[Summary] = ()
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
+        self._exposures = ExpectedExposures(api, settings.source)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
         self._start_probes(self._source.read_copy())
         self.tasks = self._create_tasks()
@@ -63,6 +65,7 @@ class AgentDaemon:
         }
         if settings.identity:
             work["identity"] = self._renew_certificate, RETRY_S
+            work["exposures"] = self._exposures.read, RETRY_S
         if settings.peers or settings.respond is not None:
             work["peers"] = self._fetch_peer_results, settings.peers_s
         if settings.otlp.endpoint:
@@ -185,6 +188,7 @@ class AgentDaemon:
         labels = (("src_cluster", self.config.source),)
         build = (*labels, ("version", meshkit.__version__), ("python", platform.python_version()))
         yield MetricFamily("meshkit_build_info", "gauge", "Versions of the agent and Python.", [(build, 1)])
+        yield self._exposures.create_family()
         values: dict[str, tuple[str, float]] = {
             "meshkit_schedule_probes": ("Scheduled probes.", len(self.schedule.probes)),
             "meshkit_schedule_rejected_probes": (

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from meshkit.probes import expect
 from meshkit.probes.nodes import diagnosis, groups
-from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, ZONE, Node
 from meshkit.probes.nodes.results import PEERS, NodeResults
 from meshkit.probes.summary import Summary
@@ -138,3 +138,16 @@ def _group_summaries(results: NodeResults, faults: Sequence[Fault]) -> dict[tupl
         else:
             found[peer if peer in broken and source not in broken else source, target, target].append(summary)
     return found
+
+
+def describe_untested(nodes: Sequence[Node]) -> Iterator[tuple[str, str]]:
+    """Yield a sign and a text for each reason why nodes are not tested. Name a group that is untested as a whole."""
+    by_reason = defaultdict(list)
+    for node in nodes:
+        if node.untested:
+            by_reason[node.untested].append(node)
+    for code, found in by_reason.items():
+        names = [node.name for node in found]
+        whole = [str(group) for group in groups.list_groups(nodes) if group.members == set(names)][:1]
+        place = f" (all of {whole[0]})" if whole and code in LOST else ""
+        yield "?" if code in LOST else "~", f"not tested: {join_names(names)}{place}: {found[0].why_untested}"

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
-from meshkit.probes.nodes.node_report import NO_ZONE, NodeReport, NodeRow
+from meshkit.probes.nodes.node_report import NO_ZONE, NodeReport, NodeRow, describe_untested
 from meshkit.probes.nodes.suspects import TOLERATED_LOSS
 from meshkit.report.formatting import NOTHING, count, format_time
 from meshkit.report.html.components import badge, bullets, finding, findings, section, sign, table
@@ -51,7 +51,7 @@ def _list_faults(report: NodeReport, cluster: str) -> Markup:
         for fault in report.faults
         if fault.cluster == cluster
     ]
-    items += [finding(mark, "untested", line) for mark, line in text.describe_untested(report.nodes[cluster])]
+    items += [finding(mark, "untested", line) for mark, line in describe_untested(report.nodes[cluster])]
     return findings(items)
 
 

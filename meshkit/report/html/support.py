@@ -54,7 +54,7 @@ def _problems(bundle: Bundle) -> Iterator[Markup]:
                 yield finding(trace.SIGNS[each.severity], f"{where}{each.fact}", each.text, each.fix)
         return
     for verdict in MOST_SEVERE_FIRST:
-        for result in bundle.checks:
+        for result in bundle.state.checks if bundle.state else ():
             if result.verdict == verdict:
                 yield finding(checks.SIGNS[verdict], result.check, result.detail, result.hint)
 

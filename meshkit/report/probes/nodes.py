@@ -11,7 +11,7 @@ from typing import Any
 from meshkit.probes.nodes import groups
 from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
-from meshkit.probes.nodes.node_report import NodeReport, NodeRow
+from meshkit.probes.nodes.node_report import NodeReport, NodeRow, describe_untested
 from meshkit.probes.nodes.results import DNS, PEERS
 from meshkit.probes.nodes.suspects import TOLERATED_LOSS
 from meshkit.report import formatting
@@ -57,19 +57,6 @@ def describe_nodes(nodes: Sequence[Node]) -> str:
     """Return the numbers of nodes and zones, such as ``50 nodes in 3 zones``."""
     zones = len({node.zone for node in nodes if node.zone})
     return count(len(nodes), "node") + (f" in {count(zones, 'zone')}" if zones else "")
-
-
-def describe_untested(nodes: Sequence[Node]) -> Iterator[tuple[str, str]]:
-    """Yield a sign and a text for each reason why nodes are not tested. Name a group that is untested as a whole."""
-    by_reason = defaultdict(list)
-    for node in nodes:
-        if node.untested:
-            by_reason[node.untested].append(node)
-    for code, found in by_reason.items():
-        names = [node.name for node in found]
-        whole = [str(group) for group in groups.list_groups(nodes) if group.members == set(names)][:1]
-        place = f" (all of {whole[0]})" if whole and code in LOST else ""
-        yield "?" if code in LOST else "~", f"not tested: {join_names(names)}{place}: {found[0].why_untested}"
 
 
 def describe_unmet(report: NodeReport) -> Iterator[str]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from meshkit.expose.pod.names import UNREACHABLE
-from meshkit.expose.proxy_objects import get_import_name
+from meshkit.expose.proxy_config import get_import_name
 from meshkit.protocols.catalog import TITLES
 from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import describe_errors

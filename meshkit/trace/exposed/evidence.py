@@ -9,6 +9,7 @@ from datetime import datetime
 from meshkit.backends.base.kube import Manifest
 from meshkit.errors import MeshkitError
 from meshkit.expose.pod.names import REFUSAL
+from meshkit.expose.pod.status import DestinationStatus, ProxyStatus
 from meshkit.expose.pod.view import Json
 from meshkit.expose.verification import NEEDS_JWT
 from meshkit.model.exposure import ExposedPort, Exposure, Place
@@ -19,7 +20,6 @@ from meshkit.trace.mesh.evidence import Instance
 from meshkit.trace.result import Diagnosis
 
 CONNECTED = "connected"
-REFUSED = "Connection refused"
 TIMED_OUT = "timed out"
 
 
@@ -75,7 +75,9 @@ class Proxies:
     deployment: Manifest | None = None
     services: Mapping[str, Manifest] = field(default_factory=dict)
     pods: Sequence[Pod] = ()
-    pages: Mapping[str, Json] = field(default_factory=dict)
+    pages: Mapping[str, ProxyStatus] = field(default_factory=dict)
+    silent: Sequence[str] = ()
+    """The ready pods whose Envoy doesn't respond."""
     instances: Sequence[Instance] | None = None
     intentions: Sequence[Manifest] | None = None
     isolation: Mapping[str, str] | None = None
@@ -94,7 +96,7 @@ class Proxies:
         return [pod.name for pod in self.pods if pod.ready]
 
     @property
-    def serving(self) -> dict[str, Json]:
+    def serving(self) -> dict[str, ProxyStatus]:
         """The status of each ready pod."""
         return {pod: self.pages[pod] for pod in self.ready if pod in self.pages}
 
@@ -129,12 +131,12 @@ class ExposedEvidence:
             yield self.destination, "destination sidecar"
 
     @property
-    def imports(self) -> list[Json]:
+    def imports(self) -> list[dict[str, DestinationStatus]]:
         """The report of each calling proxy about this port, by datacenter."""
         return [page["imports"].get(self.path.key, {}) for page in self.source.serving.values()]
 
     @property
-    def reports(self) -> list[Json]:
+    def reports(self) -> list[DestinationStatus]:
         """The report of each calling proxy about the destination's datacenter."""
         return [each[name] for each in self.imports if (name := self.path.server.datacenter) in each]
 

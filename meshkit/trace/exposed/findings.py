@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from meshkit.errors import UnreachableError
@@ -11,7 +12,7 @@ from meshkit.model.nodes import describe_lost, merge_lost
 from meshkit.runtime import hints
 from meshkit.trace.cause import AT_DESTINATION, Cause, Detection, Finding, Severity, fill_placeholders
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
+from meshkit.trace.exposed.causes.proxies import NO_RESPONSE, REQUESTS_FAILING
 from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.hops import CONTROL_PLANE, Hop
 from meshkit.trace.mesh.causes import MESH_CAUSES
@@ -28,20 +29,26 @@ EXPLAIN_SILENCE = frozenset(
     {
         "proxies_missing",
         "proxies_not_ready",
+        "proxies_envoy_silent",
         "proxies_not_registered",
         "proxies_certificate_expired",
         "gateway_lacks_route",
     }
 )
 
+SYMPTOMS = frozenset({REQUESTS_FAILING, "import_unreachable"})
+"""Causes that the proxies notice after many other faults."""
+
 
 def find_causes(evidence: ExposedEvidence) -> list[Finding]:
-    """Return all findings. Leave out that proxies don't respond if another finding explains it."""
+    """Return all findings. Leave out symptoms that another finding explains."""
     own = [_create_finding(evidence, cause, each) for cause in EXPOSURE_CAUSES for each in cause.detect(evidence)]
     shared = [*_find_in_mesh(evidence), *_find_unreachable(evidence)]
     reasons = [*shared, *(each for each in own if each.code in EXPLAIN_SILENCE)]
     if any(each.severity in ("error", "suspected") for each in reasons):
         own = [each for each in own if each.code != NO_RESPONSE]
+    if any(each.severity in ("error", "suspected") and each.code not in SYMPTOMS for each in (*own, *shared)):
+        own = [each for each in own if each.code not in SYMPTOMS]
     named = {each.datacenter for each in shared if each.code == NODE_LOST}
     lost = [each for each in _find_lost_nodes(evidence) if each.datacenter not in named]
     return list(dict.fromkeys([*lost, *own, *shared]))
@@ -55,13 +62,13 @@ def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], de
     side = evidence.destination if hop in AT_DESTINATION or cause.code == "exposure_drained" else evidence.source
     services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
     expose = f"meshkit expose create {services} --as {exposure.hostname}"
-    if exposure.headless and exposure.release and cause.code != "caller_not_exposed":
-        expose = "meshkit federate"
     names = {
         "kubectl": kubectl(side.context, side.place.namespace),
         "kubectl_all": kubectl(side.context),
         "kubectl_origin": kubectl(evidence.source.context, path.origin.namespace),
         "expose": expose,
+        "restore": "meshkit federate" if exposure.release else expose,  # expose refuses the exposures of releases
+        "heal": f"meshkit deploy --heal -n {exposure.namespace} --context {shlex.quote(side.context)}",
         "trace": f"meshkit trace {path.origin} {path.server}/{path.address}",
         "caller": str(path.origin),
         "name": exposure.full_name,

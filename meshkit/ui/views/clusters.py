@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from meshkit.checks.catalog import ALL_CHECKS
-from meshkit.checks.check import fill_hint
 from meshkit.consul.names import SERVER_CERT
+from meshkit.health.paths import Path
 from meshkit.model.federation import CertificateState, DatacenterState, ServerState
 from meshkit.platforms.catalog import get_platform
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
@@ -16,11 +15,10 @@ from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.report.html.nodes import create_cluster
 from meshkit.report.html.scale import format_date
 from meshkit.ui import nodes
-from meshkit.ui.overview import IMPLIED, WORST_FIRST, Overview
-from meshkit.ui.paths import Path
-from meshkit.ui.problem import Problem
+from meshkit.ui.overview import WORST_FIRST, Overview
 from meshkit.ui.views.matrix import SIGNS
 from meshkit.ui.views.parts import action, clock, fix, heading, problem_list, view
+from meshkit.ui.views.targets import list_targets
 from meshkit.ui.world import Cluster
 
 SECTION = "/clusters"
@@ -51,14 +49,7 @@ def cluster_table(seen: Overview, names: Sequence[str], most: int | None = None)
 def cluster(seen: Overview, name: str) -> Markup:
     """Return the view of one cluster."""
     dc = seen.clusters[name].state.value
-    problems = [
-        Problem("error" if check.on_failure == "fail" else "warning", check.category, violation.text, hint)
-        for check in (() if seen.is_plain else ALL_CHECKS)
-        for violation in check.find_violations(seen.state)
-        if violation.datacenter == name
-        and check.code not in IMPLIED
-        and (hint := fill_hint(check.hint, [violation], seen.state))
-    ]
+    problems = [each for each in seen.problems if each.datacenter == name]
     return view(
         name,
         SECTION,
@@ -66,6 +57,7 @@ def cluster(seen: Overview, name: str) -> Markup:
         cluster_table(seen, [name]),
         section("Problems", problem_list(problems, seen.now)),
         section("Paths", _paths(seen, name)),
+        list_targets(seen, [name]),
         section("Zones and nodes", _nodes(seen, name)),
         section("Certificates", _certificates(dc.certificates, seen.now)) if dc else None,
         section("Servers", _servers(dc.servers)) if dc else None,

@@ -8,8 +8,8 @@ from meshkit.report.formatting import format_period
 from meshkit.report.html.components import scroll, sign, table
 from meshkit.report.html.markup import Markup, tag
 from meshkit.ui.events import Event
+from meshkit.ui.history import DAY_S
 from meshkit.ui.overview import Overview
-from meshkit.ui.paths import DAY_S
 from meshkit.ui.views.parts import clock, heading, view
 
 MARKS = {"✘": "failed", "?": "silent", "!": "warning", "+": "own"}

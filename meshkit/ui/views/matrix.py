@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from statistics import median
 
+from meshkit.health.paths import Path
 from meshkit.report.formatting import NOTHING, count, format_duration, format_share
 from meshkit.report.html.components import scroll
 from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.report.html.matrix import legend
 from meshkit.report.html.scale import Scale, format_milliseconds
 from meshkit.ui.overview import WORST_FIRST, Overview
-from meshkit.ui.paths import Path
 from meshkit.ui.views.parts import clock, heading, view
 
 SIGNS = {"down": "✘", "lossy": "!", "slow": "!", "unknown": "?", "ok": "✔"}

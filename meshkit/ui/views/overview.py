@@ -5,15 +5,16 @@ from __future__ import annotations
 from statistics import median
 
 from meshkit.consul.names import SERVER_CERT
+from meshkit.model.federation import Problem
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import SHOWN, facts, section, sign
 from meshkit.report.html.markup import Markup, tag
 from meshkit.ui.overview import Overview
-from meshkit.ui.problem import Problem
 from meshkit.ui.views.clusters import cluster_table
 from meshkit.ui.views.matrix import matrix
-from meshkit.ui.views.parts import SIGNS, fix, problem_list, view
+from meshkit.ui.views.parts import SIGNS, fix, get_link, problem_list, view
 from meshkit.ui.views.releases import list_rollouts
+from meshkit.ui.views.targets import list_targets
 from meshkit.ui.views.traffic_map import create_map
 from meshkit.ui.views.traffic_table import list_flows
 
@@ -36,7 +37,8 @@ def overview(seen: Overview) -> Markup:
         verdict(seen),
         None if seen.is_plain else create_map(seen),
         section("Paths", matrix(seen, seen.groups, seen.groups) if seen.paths else _no_probes(seen)),
-        section("Problems", problem_list(seen.problems[:SHOWN], seen.now)),
+        section("Problems", problem_list(seen.problems[:SHOWN], seen.now, seen.clusters)),
+        list_targets(seen, seen.clusters),
         list_rollouts(seen),
         section("Clusters", cluster_table(seen, list(seen.clusters), CLUSTERS), _link_all(seen)),
         list_flows(seen, seen.flows),
@@ -47,10 +49,11 @@ def overview(seen: Overview) -> Markup:
 def verdict(seen: Overview) -> Markup:
     """Return the summary at the top, with the worst problems. Its height is always the same."""
     pairs = len(seen.clusters) * (len(seen.clusters) - 1)
-    lines: list[Markup | str] = [_line(found) for found in seen.problems[:WORST]]
+    lines: list[Markup | str] = [_line(seen, found) for found in seen.problems[:WORST]]
     kind = "good"
     mark = "✔"
-    headline = "Everything works"
+    headline = "No problems found"
+    examined = f"Examined {seen.state.examined}."
     if not seen.is_complete:
         kind = "wait"
         mark = "…"
@@ -64,13 +67,13 @@ def verdict(seen: Overview) -> Markup:
         kind = "warn"
         mark = "!"
         headline = count(len(seen.problems), "warning")
+        lines = [*lines, examined][:WORST]
     elif unmeasured := pairs - len(seen.measured):
         kind = "wait"
         mark = "?"
-        headline = "No problems found"
-        lines = [f"All clusters answer. Not measured: {unmeasured} of {pairs} paths between them."]
+        lines = [examined, f"Not measured: {unmeasured} of {pairs} paths between the clusters."]
     else:
-        lines = [f"All clusters answer{', and all paths work' if pairs else ''}."]
+        lines = [examined, *(["All paths between the clusters work."] if pairs else [])]
     known = [path.median_s for path in seen.paths.values() if path.median_s and path.state != "unknown"]
     answering = sum(not dc.error for dc in seen.state.datacenters)
     working = len(seen.measured - seen.broken)
@@ -94,9 +97,10 @@ def verdict(seen: Overview) -> Markup:
     )
 
 
-def _line(found: Problem) -> Markup:
+def _line(seen: Overview, found: Problem) -> Markup:
     text = found.text.partition(";")[0]
-    subject = tag("a", found.subject, href=found.link) if found.link else tag("b", found.subject)
+    link = get_link(found, seen.clusters)
+    subject = tag("a", found.subject, href=link) if link else tag("b", found.subject)
     return tag("span", sign(SIGNS[found.severity]), " ", subject, f" {text}", title=text)
 
 
@@ -108,5 +112,8 @@ def _link_all(seen: Overview) -> Markup | None:
 def _no_probes(seen: Overview) -> Markup | None:
     if not seen.is_complete:
         return None
+    if any(each.results.value and each.results.value.count for each in seen.clusters.values()):
+        text = "The schedule has no probes between the clusters. To add them, list the layers in your probes.yaml."
+        return tag("p", text, class_="card notice") if len(seen.clusters) > 1 else None
     text = "There are no results of scheduled probes for the paths between the clusters. To schedule probes, run:"
     return tag("div", tag("p", text), fix(f"{SCHEDULE} {seen.selection}".rstrip()), class_="card notice")

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
+from meshkit.model.federation import Problem, Severity
 from meshkit.report.formatting import format_period
 from meshkit.report.html.components import sign
 from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.runtime import hints
 from meshkit.ui.jobs import Job
-from meshkit.ui.problem import Problem, Severity
 
 SIGNS: dict[Severity, str] = {"error": "✘", "unknown": "?", "warning": "!"}
 COMMAND = re.compile(r"(.*[:,] )?((?:meshkit|kubectl|helm|aws|az|gcloud|oc|kubelogin) .*)", re.DOTALL)
@@ -50,16 +50,28 @@ def action(text: str, path: str, *, key: str = "", primary: bool = False, **body
     return tag("button", text, type="button", data_action="post", data_post=path, data_key=key, class_=kind, **values)
 
 
-def problem_list(found: Sequence[Problem], now: float) -> Markup | None:
-    """Return a list of the problems, or None if there are none."""
-    return tag("ul", [_problem(each, now) for each in found], class_="card problems") if found else None
+def problem_list(found: Sequence[Problem], now: float, clusters: Collection[str] = ()) -> Markup | None:
+    """Return a list of the problems, or None if there are none. Problems in ``clusters`` have a link."""
+    return tag("ul", [_problem(each, now, clusters) for each in found], class_="card problems") if found else None
 
 
-def _problem(found: Problem, now: float) -> Markup:
+def get_link(problem: Problem, clusters: Collection[str]) -> str:
+    """Return the path of the view about a problem, or an empty string."""
+    if problem.datacenter not in clusters:
+        return ""
+    if problem.destination in clusters:
+        return f"/path/{problem.datacenter}/{problem.destination}"
+    by_category = {"exposures": f"/map/{problem.datacenter}", "releases": "/releases"}
+    return by_category.get(problem.category, f"/cluster/{problem.datacenter}")
+
+
+def _problem(found: Problem, now: float, clusters: Collection[str]) -> Markup:
     since = f"since {clock(found.since)}, {format_period(max(now - found.since, 1))}" if found.since else ""
     text = tag("div", tag("span", found.text), tag("small", since) if since else None, fix(found.fix))
-    link = tag("a", "Look", href=found.link, class_="button") if found.link else None
-    return tag("li", sign(SIGNS[found.severity]), tag("b", found.subject), text, link, data_key=found.subject)
+    link = tag("a", "Look", href=path, class_="button") if (path := get_link(found, clusters)) else None
+    return tag(
+        "li", sign(SIGNS[found.severity]), tag("b", found.subject), text, link, data_key=f"{found.subject} {found.code}"
+    )
 
 
 def progress(job: Job, now: float, text: str) -> Markup:

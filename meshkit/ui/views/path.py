@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 
+from meshkit.health.paths import Path
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
@@ -20,7 +21,6 @@ from meshkit.trace.cause import Finding
 from meshkit.trace.result import Diagnosis
 from meshkit.ui.jobs import Job
 from meshkit.ui.overview import Overview
-from meshkit.ui.paths import Path
 from meshkit.ui.views.matrix import SIGNS
 from meshkit.ui.views.parts import action, clock, fix, heading, progress, view
 

@@ -4,25 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from meshkit.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL
+from meshkit.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.evidence import SERVER_ERROR
-from meshkit.trace.exposed.causes.proxies import LOGS
-from meshkit.trace.exposed.evidence import CONNECTED, REFUSED, TIMED_OUT, ExposedEvidence
+from meshkit.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
+from meshkit.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 
 RESET = "destination upstream_reset_before_response_started"
-APPLICATION_LOGS = "read the application's log: {kubectl} logs service/{service} --all-containers --tail 50"
+READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"
 
 CAUSES = Causes[ExposedEvidence]("service")
 
 
 def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
-    """Return why connections to the application fail, by address. Without test connections, use the request."""
-    if not evidence.connections and evidence.receivers == [evidence.path.server.datacenter]:
-        reasons = {"Connection_refused": REFUSED, "connection_timeout": TIMED_OUT}
-        target = f"{evidence.path.host or evidence.path.exposure.service}:{evidence.path.port.port}"
-        return next(({target: reason} for word, reason in reasons.items() if _is_reset(evidence, word)), {})
-    return {at: why for at, why in evidence.connections.items() if why != CONNECTED and not why.startswith(REFUSAL)}
+    """Return why connections to the application fail, by address.
+
+    Without test connections, use the request, or else the proxies' own tests.
+    """
+    if evidence.connections:
+        return {at: why for at, why in evidence.connections.items() if why != CONNECTED and not why.startswith(REFUSAL)}
+    path = evidence.path
+    reasons = [each.get("failure", "") for each in evidence.reports]
+    if evidence.answer and evidence.receivers == [path.server.datacenter]:
+        words = {"Connection_refused": REFUSED, "connection_timeout": TIMED_OUT}
+        reasons = [reason for word, reason in words.items() if _is_reset(evidence, word)]
+    reason = next(filter(None, reasons), "")
+    return {f"{path.host or path.exposure.service}:{path.port.port}": reason} if reason else {}
 
 
 def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detections:
@@ -82,8 +89,11 @@ def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
     elif name not in side.services:
         yield Detection(f"{side.place} has no Service {name}", fix="create the Service again: {kubectl} get services")
     elif all(each.get("name", "") != evidence.path.port.name for each in side.services[name]["spec"].get("ports", ())):
-        text = f"port {evidence.path.port.port} of Service {name} in {side.place} was renamed or removed"
-        yield Detection(text, fix="read the Service's ports again: {expose}")
+        number = evidence.path.port.port
+        text = f"port {number} of Service {name} in {side.place} was renamed or removed"
+        is_renamed = any(each["port"] == number for each in side.services[name]["spec"].get("ports", ()))
+        restore = "add the port to the Service again: {kubectl} describe service {service}"
+        yield Detection(text, fix="read the Service's ports again: {expose}" if is_renamed else restore)
     else:
         yield Detection(f"Service {name} in {side.place} has no ready pods")
 
@@ -114,7 +124,7 @@ def _detect_refused(evidence: ExposedEvidence) -> Detections:
     "the exposed application refuses the proxy with an error of its own",
     symptom="connections open, but clients get an error such as MySQL's 1129 or 1130",
     evidence="the server's greeting on a test connection is an error",
-    fix=f"follow the server's error. All callers share the addresses of the proxies. For more, {APPLICATION_LOGS}",
+    fix=f"follow the server's error. All callers share the addresses of the proxies. For more, {READ_LOGS}",
 )
 def _detect_rejection(evidence: ExposedEvidence) -> Detections:
     fix = "follow the server's error. All callers share the addresses of the proxies" if evidence.path.host else ""
@@ -157,7 +167,7 @@ def _detect_protocol(evidence: ExposedEvidence) -> Detections:
     "the exposed application closes connections without a response",
     symptom="requests get HTTP status 503, because the application crashes or expects another protocol, such as TLS",
     evidence="the destination's proxy reports that the connection ended before the response",
-    fix=APPLICATION_LOGS,
+    fix=READ_LOGS,
 )
 def _detect_closed(evidence: ExposedEvidence) -> Detections:
     if _is_reset(evidence, "connection_termination"):
@@ -170,7 +180,7 @@ def _detect_closed(evidence: ExposedEvidence) -> Detections:
     "the exposed application doesn't respond in time",
     symptom="requests hang",
     evidence="the request times out, although the proxies reach each other and the application accepts connections",
-    fix=APPLICATION_LOGS,
+    fix=READ_LOGS,
     severity="suspected",
 )
 def _detect_slow(evidence: ExposedEvidence) -> Detections:
@@ -187,7 +197,7 @@ def _detect_slow(evidence: ExposedEvidence) -> Detections:
     "the exposed application returns server errors",
     symptom="requests get an HTTP status of 500 or more",
     evidence="the response comes from the application, and not from a proxy",
-    fix=APPLICATION_LOGS,
+    fix=READ_LOGS,
 )
 def _detect_errors(evidence: ExposedEvidence) -> Detections:
     answer = evidence.answer

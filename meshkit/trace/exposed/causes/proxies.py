@@ -5,12 +5,21 @@ from __future__ import annotations
 from datetime import datetime
 
 from meshkit.expose.pod.names import PROXY, UNREACHABLE
+from meshkit.expose.pod.status import is_failing
 from meshkit.kubernetes import get_condition, get_value
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
+APPLICATION_LOGS = "{kubectl} logs service/{service} --all-containers --tail 50"
 NO_RESPONSE = "proxies_no_response"
+REQUESTS_FAILING = "requests_failing"
+OPTIONAL_TASKS = frozenset({"dns", "jwt", "hosts", "services", "names", "applications", "counters"})
+"""The agent's tasks without which a proxy can start."""
+
+MIN_FAILURES = 2
+MIN_SHARE = 0.01
+"""Fewer failed requests are not worth a warning."""
 
 CAUSES = Causes[ExposedEvidence]("source sidecar")
 SYMPTOMS = Causes[ExposedEvidence]("source sidecar")
@@ -24,7 +33,7 @@ def _find_errors(evidence: ExposedEvidence, kind: str) -> Detections:
         for task, text in sorted(errors.items()):
             found = "other" if task != "consul" else "token" if text.startswith("HTTP 403") else "consul"
             if found == kind and (task != "jwt" or evidence.path.exposure.jwt):
-                severity: Severity = "warning" if side.ready or task in ("dns", "jwt", "hosts") else "error"
+                severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 yield Detection(f"the proxies in {side.place} report: {task}: {text}", hop=hop, severity=severity)
 
 
@@ -33,7 +42,7 @@ def _find_errors(evidence: ExposedEvidence, kind: str) -> Detections:
     "a namespace of an exposure has no proxies",
     symptom="connections to the imported Service fail, or requests go to another datacenter",
     evidence="the Deployment or the Service meshkit-proxy is missing, or the Deployment has 0 replicas",
-    fix="restore the proxies: {expose}",
+    fix="restore the proxies: {restore}",
 )
 def _detect_missing(evidence: ExposedEvidence) -> Detections:
     for side, hop in evidence.sides:
@@ -51,7 +60,7 @@ def _detect_missing(evidence: ExposedEvidence) -> Detections:
     symptom="new proxies don't start; running proxies miss changes of intentions, "
     "and fail when their certificate expires",
     evidence="the proxies report HTTP status 403 from Consul",
-    fix="restore the token: {expose}",
+    fix="restore the token: {restore}",
     severity="warning",
 )
 def _detect_rejected_token(evidence: ExposedEvidence) -> Detections:
@@ -116,6 +125,20 @@ def _detect_unready(evidence: ExposedEvidence) -> Detections:
 
 
 @CAUSES.add(
+    "proxies_envoy_silent",
+    "Envoy doesn't respond in a ready proxy of an exposure",
+    symptom="the connections that reach this pod hang",
+    evidence="the proxy's agent gets no response from Envoy's admin interface within 3 s",
+    fix="check the node's load. If the node is not overloaded, replace the pod: {kubectl} delete pod {pod} --now",
+    severity="suspected",
+)
+def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        for pod in side.silent:
+            yield Detection(f"Envoy in pod {pod} of {side.place} doesn't respond", hop=hop, names={"pod": pod})
+
+
+@CAUSES.add(
     "proxies_certificate_expired",
     "the certificate of an exposure's proxy has expired",
     symptom="TLS handshakes between the proxies fail",
@@ -134,7 +157,7 @@ def _detect_expired(evidence: ExposedEvidence) -> Detections:
     "the configuration of an exposure's proxies differs from the desired state",
     symptom="new ports and callers don't work, for example after an interrupted command",
     evidence="the proxies report the digest of another configuration",
-    fix="update the proxies: {expose}",
+    fix="update the proxies: {restore}",
     severity="warning",
 )
 def _detect_outdated(evidence: ExposedEvidence) -> Detections:
@@ -159,3 +182,28 @@ def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
     if details := sorted({each["detail"] or "timeout" for each in evidence.reports if each["state"] == UNREACHABLE}):
         text = f"the proxies in {evidence.path.caller} get no response from {evidence.path.server}: {details[0]}"
         yield Detection(text, fix="" if evidence.answer else "find the broken hop: {trace}")
+
+
+@SYMPTOMS.add(
+    REQUESTS_FAILING,
+    "the recent requests of callers have failed",
+    hop="service",
+    symptom="callers get server errors or no responses, or their TCP connections close at once",
+    evidence="in a calling proxy, a fifth of the recent requests have failed; more than 1% is a warning",
+    fix="read the application's log if a trace works, because then only some requests fail. To trace, run: {trace}",
+    severity="suspected",
+)
+def _detect_failed_requests(evidence: ExposedEvidence) -> Detections:
+    path = evidence.path
+    found = [each for page in evidence.source.serving.values() if (each := page.get("outcomes", {}).get(path.key))]
+    if not found or evidence.is_elsewhere:
+        return
+    worst = max(found, key=lambda each: (is_failing(each), each["failed"]))
+    if worst["failed"] >= MIN_FAILURES and worst["failed"] > MIN_SHARE * worst["requests"]:
+        unit = "connections" if path.port.protocol == "tcp" else "requests"
+        outcome = "got no response" if worst["unanswered"] == worst["failed"] else "failed"
+        yield Detection(
+            f"{worst['failed']} of the last {worst['requests']} {unit} from {path.caller} to {path.address} {outcome}",
+            severity="suspected" if is_failing(worst) else "warning",
+            fix=f"find the failed {unit} in the application's log: {APPLICATION_LOGS}" if evidence.answer else "",
+        )

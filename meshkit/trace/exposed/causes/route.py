@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from meshkit.expose import members
 from meshkit.expose.pod.names import DRAINED, MESH_PORT, PROXY
-from meshkit.expose.proxy_config import get_identity
-from meshkit.expose.proxy_objects import POD_LABELS, get_import_name, is_own
+from meshkit.expose.proxy_config import get_identity, get_import_name
+from meshkit.expose.proxy_objects import POD_LABELS, is_own
 from meshkit.kubernetes import get_value
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.trace.mesh import catalog
+
+HEAL = "restore the objects of the Service's release: {heal}"
 
 CAUSES = Causes[ExposedEvidence]("lookup")
 
@@ -34,7 +36,7 @@ def _detect_unlisted(evidence: ExposedEvidence) -> Detections:
     "the imported Service is missing or doesn't lead to the proxies",
     symptom="the name doesn't resolve, or connections fail",
     evidence="the Service in the caller's namespace differs from the one that meshkit created",
-    fix="restore the Service: {expose}",
+    fix="restore the Service: {restore}",
 )
 def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
     """Yield the reason why the imported Service doesn't lead to the proxies."""
@@ -44,17 +46,17 @@ def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
         return
     found = evidence.source.services.get(name)
     targets = {each["port"]: each.get("targetPort") for each in get_value(found, "spec.ports") or ()}
+    is_from_chart = path.exposure.is_from_chart(path.caller)
     if found is None:
-        yield Detection(f"{path.caller} has no Service {name}")
-    elif path.exposure.is_from_chart(path.caller):
-        if found["spec"].get("selector") != POD_LABELS:
-            fix = f"look for changes to its release: meshkit deploy status {path.exposure.release}"
-            yield Detection(f"Service {name} in {path.caller} doesn't select the proxies", fix=fix)
+        yield Detection(f"{path.caller} has no Service {name}", fix=HEAL if is_from_chart else "")
+    elif is_from_chart:
+        if found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
+            yield Detection(f"Service {name} in {path.caller} doesn't lead to the proxies", fix=HEAL)
     elif not is_own(found):
-        fix = "rename or delete that Service, then run: {expose}"
+        fix = "rename or delete that Service, then run: {restore}"
         yield Detection(f"meshkit did not create Service {name} in {path.caller}", fix=fix)
     elif found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
-        fix = f"re-create the Service: {{kubectl}} delete service {name} && {{expose}}"
+        fix = f"re-create the Service: {{kubectl}} delete service {name} && {{restore}}"
         yield Detection(f"the selector or a port of Service {name} in {path.caller} was changed", fix=fix)
     elif path.exposure.member:
         yield from _detect_wrong_record(evidence, found["spec"]["clusterIP"])
@@ -81,7 +83,7 @@ def _detect_wrong_record(evidence: ExposedEvidence, address: str) -> Detections:
     "a headless Service has other members than its exposure",
     symptom="the names of new members don't resolve in other clusters, and DNS still lists removed members",
     evidence="the Service's StatefulSets and pods have other hostnames than the stored exposure",
-    fix="update the members: {expose}",
+    fix="update the members: {restore}",
     severity="warning",
 )
 def _detect_outdated_members(evidence: ExposedEvidence) -> Detections:
@@ -101,17 +103,44 @@ def _detect_outdated_members(evidence: ExposedEvidence) -> Detections:
 
 
 @CAUSES.add(
+    "port_changed",
+    "the exposed Service has another port number than its exposure",
+    symptom="callers in the mesh must keep using the old number, and calls to the new number fail",
+    evidence="the Service's port with the exposed port's name has another number",
+    fix="restore the Service's old number. Or change the callers to the new number, and then run: {expose} {ports}",
+    severity="warning",
+)
+def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
+    path = evidence.path
+    exposure = path.exposure
+    service = evidence.destination.services.get(exposure.service)
+    if not service or path.host or exposure.headless or exposure.release:
+        return
+    numbers = {each.get("name", ""): each["port"] for each in service["spec"].get("ports", ())}
+    if numbers.get(path.port.name, path.port.port) != path.port.port:
+        new = [(numbers.get(each.name, each.port), each.protocol) for each in exposure.ports]
+        options = " ".join(f"--port {number} --protocol {number}={protocol}" for number, protocol in new)
+        text = (
+            f"Service {exposure.service} in {path.server} has port {numbers[path.port.name]}, "
+            f"but callers must use {path.address}"
+        )
+        yield Detection(text, names={"ports": options})
+
+
+@CAUSES.add(
     "import_unreachable",
     "pods can't connect to the imported Service",
     symptom="the name doesn't resolve, or connections fail although the proxies are ready",
-    evidence="a connection from a proxy's pod to the Service's name fails",
+    evidence="a proxy's pod can't resolve the Service's name, or can't connect to its address",
     fix="check the cluster's DNS and kube-proxy: {kubectl_all} -n kube-system get pods",
     severity="suspected",
 )
 def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
-    if evidence.entrance not in ("", CONNECTED):
-        path = evidence.path
-        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {evidence.entrance}")
+    path = evidence.path
+    reported = (page.get("name_failures", {}).get(path.key) for page in evidence.source.serving.values())
+    result = evidence.entrance or next(filter(None, reported), CONNECTED)
+    if result != CONNECTED:
+        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {result}")
 
 
 @CAUSES.add(
@@ -171,7 +200,7 @@ def _detect_elsewhere(evidence: ExposedEvidence) -> Detections:
     hop="destination gateway",
     symptom="callers in other datacenters can't reach the namespace",
     evidence="the catalog entry is missing, or its address is not that of the Service meshkit-proxy",
-    fix="register the proxies again: {expose}",
+    fix="register the proxies again: {restore}",
 )
 def _detect_unregistered(evidence: ExposedEvidence) -> Detections:
     side = evidence.destination
@@ -192,7 +221,7 @@ def _detect_unregistered(evidence: ExposedEvidence) -> Detections:
     hop="destination gateway",
     symptom="the gateway closes connections from other datacenters, while older routes keep working",
     evidence="the gateway's Envoy has no endpoint with the address that the catalog has for the proxies",
-    fix="register the proxies again, and restart the gateway's pods only if the route is still missing: {expose}",
+    fix="register the proxies again, and restart the gateway's pods only if the route is still missing: {restore}",
 )
 def _detect_missing_route(evidence: ExposedEvidence) -> Detections:
     side = evidence.destination

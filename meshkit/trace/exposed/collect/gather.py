@@ -15,7 +15,7 @@ from meshkit.expose.proxy_config import get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.trace.evidence import DataSource
-from meshkit.trace.exposed import egress, health
+from meshkit.trace.exposed import egress, summary
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
 from meshkit.trace.exposed.causes.route import detect_wrong_import
 from meshkit.trace.exposed.collect import namespaces
@@ -46,8 +46,14 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], url_path: str) -
     return _trace_mesh(context, _connect_to_applications(context, found))
 
 
-def examine_exposures(context: Context, *, deep: bool) -> health.ExposureHealth:
+def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
     """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
+    found = read_paths(context)
+    return summary.summarize(_connect_to_applications(context, found) if deep else found)
+
+
+def read_paths(context: Context) -> Paths:
+    """Read the path from each calling namespace to each exposed port in each serving datacenter."""
     paths = [
         ExposedPath(exposure=each, port=port, origin=caller, caller=caller, server=server)
         for exposure in context.federation.exposures
@@ -56,8 +62,7 @@ def examine_exposures(context: Context, *, deep: bool) -> health.ExposureHealth:
         for caller in each.callers
         for server in each.servers
     ]
-    found = _read_gateways(context, _read(context, paths))
-    return health.summarize(_connect_to_applications(context, found) if deep else found)
+    return _read_gateways(context, _read(context, paths))
 
 
 def _read(context: Context, paths: Sequence[ExposedPath]) -> Paths:

@@ -14,7 +14,8 @@ from meshkit.consul.config_entries import INTENTIONS
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.expose import headless, isolation, member_records, proxy_config, proxy_status
 from meshkit.expose.pod.names import PROXY, REFUSAL
-from meshkit.expose.pod.view import Json, View
+from meshkit.expose.pod.status import ProxyStatus
+from meshkit.expose.pod.view import View
 from meshkit.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
 from meshkit.federation import node_loss
 from meshkit.federation.context import Context
@@ -69,11 +70,13 @@ def _read_place(context: Context, place: Place) -> Proxies:
         found |= again
     side: Proxies = found.get("proxies", empty)
     pages, failed = call_all({pod.name: partial(_read_status, context, place, pod.name) for pod in side.pods}, READ_S)
-    errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready}
+    silent = [pod for pod in side.ready if isinstance(failed.get(pod), proxy_status.SilentEnvoyError)]
+    errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready and pod not in silent}
     return replace(
         side,
         error=errors.get("proxies"),
         pages=pages,
+        silent=silent,
         lost_nodes=merge_lost((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
         members=found.get("members", {}),
         records=found.get("DNS records", {}),
@@ -111,14 +114,15 @@ def _read_objects(context: Context, side: Proxies) -> Proxies:
     )
 
 
-def _read_status(context: Context, place: Place, pod: str) -> Json:
+def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
     """Return a proxy's status. Count a file as unapplied only if Envoy has had time to load it."""
-    first = proxy_status.read_page(context, place, pod, "/status")
+    first = proxy_status.read_status(context, place, pod)
     if not first["unapplied"]:
         return first
     context.clock.sleep(RELOAD_S)
-    second = proxy_status.read_page(context, place, pod, "/status")
-    return second | {"unapplied": [name for name in second["unapplied"] if name in first["unapplied"]]}
+    second = proxy_status.read_status(context, place, pod)
+    second["unapplied"] = [name for name in second["unapplied"] if name in first["unapplied"]]
+    return second
 
 
 def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:

@@ -7,16 +7,11 @@ from datetime import datetime, timedelta
 from statistics import median
 
 from meshkit.consul.envoy_proxy import ProxyCertificate
+from meshkit.model.clocks import is_skewed
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
 from meshkit.trace.hops import Hop
 from meshkit.trace.mesh.components import envoys
 from meshkit.trace.mesh.evidence import Evidence
-
-MAX_SKEW_S = 30.0
-"""Maximum clock difference in seconds.
-
-The limit allows for slow responses, NTP adjustments and the whole seconds of Date headers.
-"""
 
 CAUSES = Causes[Evidence]("control plane")
 
@@ -33,7 +28,7 @@ def get_local_delay(evidence: Evidence) -> float:
     Return 0 if the clusters' clocks disagree, or if this machine's clock is correct.
     """
     skews = list(get_skews(evidence))
-    is_wrong = len(skews) > 1 and all(abs(skew) > MAX_SKEW_S for skew in skews) and max(skews) - min(skews) < MAX_SKEW_S
+    is_wrong = len(skews) > 1 and all(map(is_skewed, skews)) and not is_skewed(max(skews) - min(skews))
     return median(skews) if is_wrong else 0.0
 
 
@@ -59,13 +54,13 @@ def _detect_skew(evidence: Evidence) -> Detections:
         return
     wrong: set[str] = set()
     for side in evidence.sides:
-        if side.skew_s is not None and abs(side.skew_s) > MAX_SKEW_S:
+        if side.skew_s is not None and is_skewed(side.skew_s):
             wrong.add(side.datacenter)
             text = f"the clock of {side.datacenter} is {_format_skew(side.skew_s, 'this machine')}"
             yield Detection(text, side.datacenter)
     for proxy, side, hop in envoys(evidence):
         skew = proxy.skew_s
-        if skew is not None and abs(skew) > MAX_SKEW_S and side.datacenter not in wrong:
+        if skew is not None and is_skewed(skew) and side.datacenter not in wrong:
             text = f"the clock of {proxy.id} in pod {proxy.pod} is {_format_skew(skew, 'this machine')}"
             rejected = _find_rejected_certificate(evidence, hop, skew)
             if rejected:

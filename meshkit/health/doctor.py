@@ -6,26 +6,23 @@ This traces paths between the probes of all datacenters, checks every service in
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
-from meshkit.checks import check
-from meshkit.checks.catalog import select_checks
-from meshkit.checks.gateways import LIMITS
 from meshkit.consul.names import probe_service
-from meshkit.federation import placement
 from meshkit.federation.context import Context
-from meshkit.federation.drift import create_finder
-from meshkit.federation.observe import observe
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.federation import CheckResult, Datacenter, FederationState
+from meshkit.health import exposures, reader
+from meshkit.health.catalog import CHECKS
+from meshkit.health.evaluator import evaluate
+from meshkit.health.observation import Observation
+from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
 from meshkit.trace.evidence import DataSource, describe_errors
-from meshkit.trace.exposed.collect.gather import examine_exposures
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Checked, DoctorReport
-from meshkit.trace.mesh.collect import gateway_limits, registered, tokens
+from meshkit.trace.mesh.collect import registered, tokens
 from meshkit.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.result import Diagnosis
@@ -34,24 +31,25 @@ CONCURRENT_TRACES = 4
 """The maximum number of traces at the same time. Each trace uses a dozen threads and runs probes in both clusters."""
 
 TRACE_S = HANDSHAKES_END_S + tokens.TIMEOUT_S + 3.0
-CHECKS_S = 30.0
-CHECKS = DataSource("meshkit check")
+SERVICES_S = 30.0
 NO_VERDICT = "no request succeeded, and the cause is unknown"
 
 
-def examine(context: Context, state: FederationState | None = None) -> DoctorReport:
-    """Return all issues of a federation. Read its state from the clusters, unless ``state`` is given."""
+def examine(context: Context, observation: Observation | None = None) -> DoctorReport:
+    """Return all issues of a federation. Read its state from the clusters, unless a deep ``observation`` is given."""
     began = context.clock.monotonic()
     routes = [create_route(*pair) for pair in context.federation.pairs]
     traces = {DataSource(f"trace of {route}"): partial(_trace, context, route) for route in routes}
     traced, errors = call_all(traces, TRACE_S, limit=CONCURRENT_TRACES)
     diagnoses: list[Diagnosis] = list(traced.values())
-    calls: dict[DataSource, Callable[[], Any]] = {CHECKS: partial(_check_state, context, state)}
-    for dc in context.federation.datacenters:
-        calls[DataSource("services", dc.name)] = partial(registered.find_issues, context, dc)
-    results, failed = call_all(calls, CHECKS_S)
-    checks = results.pop(CHECKS, ())
-    exposed = examine_exposures(context, deep=True)
+    calls: dict[DataSource, Callable[[], Any]] = {
+        DataSource("services", dc.name): partial(registered.find_issues, context, dc)
+        for dc in context.federation.datacenters
+    }
+    results, failed = call_all(calls, SERVICES_S)
+    observation = observation or reader.read_federation(context, deep=True)
+    checks = list(_run_checks(observation))
+    exposed = observation.exposed
     more = (issue for each in (*results.values(), exposed.issues) for issue in each)
     found = issues.merge_issues(diagnoses, more, checks)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}
@@ -68,13 +66,6 @@ def examine(context: Context, state: FederationState | None = None) -> DoctorRep
     )
 
 
-def run_checks(context: Context, state: FederationState) -> tuple[CheckResult, ...]:
-    """Return the results of ``meshkit check``. Include the checks of exposures only if the federation has any."""
-    more = examine_exposures(context, deep=False).run_checks() if context.federation.exposures else ()
-    state = placement.add(context, state, with_crowding=True)
-    return (*check.run(state, select_checks(state)), gateway_limits.run(context, state), *more)
-
-
 def create_route(source: Datacenter, destination: Datacenter) -> ServicePath:
     """Return the path between the probes of two datacenters."""
     return ServicePath(*(ServiceRef(dc.name, probe_service(dc.name)) for dc in (source, destination)))
@@ -84,8 +75,9 @@ def _trace(context: Context, route: ServicePath) -> Diagnosis:
     return diagnose(Trace(context, route)())
 
 
-def _check_state(context: Context, state: FederationState | None) -> tuple[Checked, ...]:
-    state = placement.add(context, state or observe(context, create_finder(context)), with_crowding=True)
-    checks = select_checks(state)
-    results = (*check.run(state, checks), gateway_limits.run(context, state))
-    return tuple(Checked(result, made.codes) for made, result in zip((*checks, LIMITS), results, strict=True))
+def _run_checks(observation: Observation) -> Iterator[Checked]:
+    """Yield the results of the checks. Leave out those of exposures, whose issues the report lists one by one."""
+    codes = {check.code: check.codes for check in CHECKS}
+    for result in evaluate(observation).checks:
+        if result.category != exposures.CATEGORY:
+            yield Checked(result, codes[result.code])

@@ -1,0 +1,96 @@
+# Alerting rules for exposures, from the metrics of their proxies. Each calling pod reports, and the worst one counts.
+# The expressions drop labels that can change during an outage, such as the reason, because a change restarts the wait.
+# A port is down only if its callers are affected. So a drain, a failover or one member of many raises no critical alert.
+groups:
+  - name: exposures
+    rules:
+      - alert: MeshExposureDown
+        expr: >-
+          min by (src_cluster, src_namespace, exposure, target) (meshkit_exposure_up{member=""}) == 0
+          or max by (src_cluster, src_namespace, exposure)
+          (min by (src_cluster, src_namespace, exposure, member) (meshkit_exposure_up{member!=""})) == 0
+        for: @down@
+        labels: {severity: critical}
+        annotations:
+          summary: "pods in {{ $labels.src_cluster }}/{{ $labels.src_namespace }} can't use the exposure {{ $labels.exposure }}"
+          description: >-
+            Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
+            {{ $labels.src_cluster }}/{{ $labels.src_namespace }}/{{ or $labels.target (reReplaceAll ".*/" "" $labels.exposure) }}
+      - alert: MeshExposureProxiesAbsent
+        expr: >-
+          max by (src_cluster, src_namespace, exposure) (meshkit_exposure_expected)
+          unless on (src_cluster, src_namespace, exposure) meshkit_exposure_up
+        for: @down@
+        labels: {severity: critical}
+        annotations:
+          summary: "no proxy in {{ $labels.src_cluster }}/{{ $labels.src_namespace }} reports on the exposure {{ $labels.exposure }}"
+          description: >-
+            No proxy is ready, or Prometheus doesn't scrape the proxies.
+            Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
+            {{ $labels.src_cluster }}/{{ $labels.src_namespace }}/{{ reReplaceAll ".*/" "" $labels.exposure }}
+      - alert: MeshExposureMemberDown
+        expr: min by (src_cluster, src_namespace, exposure, member, target) (meshkit_exposure_up{member!=""}) == 0
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "pods in {{ $labels.src_cluster }}/{{ $labels.src_namespace }} can't use member {{ $labels.member }} of the exposure {{ $labels.exposure }}"
+          description: >-
+            Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
+            {{ $labels.src_cluster }}/{{ $labels.src_namespace }}/{{ $labels.target }}
+      - alert: MeshExposureMemberMissing
+        expr: max by (src_cluster, exposure) (meshkit_exposure_missing_members) > 0
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "the exposure {{ $labels.exposure }} lacks {{ $value }} of its Service's pods in {{ $labels.src_cluster }}"
+          description: "Other clusters can't resolve the names of these pods. Add the pods: meshkit federate"
+      - alert: MeshExposureDegraded
+        expr: >-
+          max by (src_cluster, src_namespace, exposure, target, dst_cluster) (meshkit_traffic_state{state!~"ready|drained", member=""})
+          unless on (src_cluster, src_namespace, exposure, target) meshkit_exposure_up == 0
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.dst_cluster }} can't serve the exposure {{ $labels.exposure }} for {{ $labels.src_cluster }}/{{ $labels.src_namespace }}"
+          description: >-
+            Other clusters get the requests.
+            Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
+            {{ $labels.dst_cluster }}/{{ reReplaceAll "/.*" "" $labels.exposure }}/{{ $labels.target }}
+      - alert: MeshExposureErrors
+        expr: >-
+          max by (src_cluster, src_namespace, exposure, target, dst_cluster, service, port) (meshkit_traffic_state)
+          and on (src_cluster, dst_cluster, service, port) (
+          sum by (src_cluster, dst_cluster, service, port) (rate(meshkit_traffic_errors_total[@window@]))
+          / sum by (src_cluster, dst_cluster, service, port) (rate(meshkit_traffic_requests_total[@window@])) > @loss@
+          and sum by (src_cluster, dst_cluster, service, port) (increase(meshkit_traffic_errors_total[@window@])) > 4.5)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "too many requests from {{ $labels.src_cluster }} to the exposure {{ $labels.exposure }} in {{ $labels.dst_cluster }} fail"
+          description: >-
+            The maximum is a share of @loss@ in @window@.
+            Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
+            {{ $labels.dst_cluster }}/{{ reReplaceAll "/.*" "" $labels.exposure }}/{{ $labels.target }}
+      - alert: MeshProxyTaskFailing
+        expr: max by (src_cluster, src_namespace, task) (meshkit_proxy_task_failing)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "the task {{ $labels.task }} fails in a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }}"
+          description: "The proxy keeps its last configuration and certificate. Show the error and its fix: meshkit check"
+      - alert: MeshProxyLimitReached
+        expr: max by (src_cluster, src_namespace, limit) (meshkit_proxy_limit_reached)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} refuses connections or requests at the limit {{ $labels.limit }}"
+          description: "Show the command that raises the limit: meshkit check"
+      - alert: MeshProxyCertificateEnding
+        expr: >-
+          max by (src_cluster, src_namespace) ((time() - meshkit_proxy_certificate_not_before_timestamp_seconds)
+          / (meshkit_proxy_certificate_not_after_timestamp_seconds - meshkit_proxy_certificate_not_before_timestamp_seconds)) > 0.92
+        for: @down@
+        labels: {severity: critical}
+        annotations:
+          summary: "the certificate of a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} was not renewed"
+          description: "Consul renews it before 90% of its lifetime, and all calls fail when it expires. Find the cause: meshkit check"

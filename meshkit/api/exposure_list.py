@@ -1,0 +1,109 @@
+"""List the exposures, with the states and problems that ``meshkit status`` would report."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from meshkit.api.results import ExposedService
+from meshkit.config import proxy_settings
+from meshkit.events import Note
+from meshkit.expose import isolation, proxy_status, traffic_rules
+from meshkit.expose.pod.names import NO_PODS, READY, UNKNOWN
+from meshkit.expose.proxy_config import find_places
+from meshkit.federation.context import Context
+from meshkit.fleet.concurrent_calls import call_together
+from meshkit.health.evaluator import evaluate_exposures
+from meshkit.model.exposure import Exposure
+from meshkit.trace.exposed import summary
+from meshkit.trace.exposed.collect.gather import read_paths
+from meshkit.trace.exposed.evidence import ExposedEvidence
+
+BROKEN = "broken"
+"""The state of a datacenter that the proxies report as ready, but that callers can't use for another reason."""
+
+Paths = Sequence[ExposedEvidence]
+
+
+def list_services(context: Context) -> tuple[ExposedService, ...]:
+    """Return all exposures."""
+    copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
+    for error in copies.errors.values():
+        context.observe(Note(f"can't read the proxies: {error.message}"))
+    by_exposure = defaultdict(list)
+    for each in paths:
+        by_exposure[each.path.exposure.name].append(each)
+    return tuple(
+        _describe(context, each, by_exposure[each.name], copies.newest.weights.get(each.name, {}))
+        for each in context.federation.exposures
+    )
+
+
+def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mapping[str, int]) -> ExposedService:
+    members = _get_members(exposure, paths)
+    outcomes = {each.path.caller: each.source.isolation for each in paths}
+    return ExposedService(
+        exposure.name,
+        exposure.namespace,
+        exposure.service,
+        ports={port.port: port.protocol for port in exposure.ports},
+        states=_get_states(exposure, paths, members),
+        callers=tuple(map(str, exposure.callers)),
+        weights=weights,
+        hosts={source.datacenter: source.host for source in exposure.sources if source.host},
+        hostname=exposure.hostname,
+        allow_namespaces=exposure.allowed,
+        allow_ranges=exposure.allowed_ranges,
+        survive_outage_s=exposure.outage_s or None,
+        overflow_on=exposure.overflow,
+        isolation={
+            str(place): isolation.UNKNOWN if found is None else isolation.get_outcome(exposure, place, found)
+            for place, found in outcomes.items()
+        },
+        proxies={
+            str(place): proxy_settings.describe(context.federation.get_proxy_settings(place))
+            for place in find_places([exposure])
+        },
+        headless=exposure.headless,
+        members=members,
+        problems=evaluate_exposures(summary.summarize(paths)),
+    )
+
+
+def _get_states(exposure: Exposure, paths: Paths, members: Mapping[str, str]) -> dict[str, str]:
+    """Return the states by datacenter. Proxies report a host without an alternative as ready, without testing it."""
+    if exposure.headless:
+        state = READY if READY in members.values() else min(members.values(), default="no members")
+        return dict.fromkeys(exposure.datacenters, state)
+    states = _read_states(exposure, paths)
+    is_tested = len(exposure.sources) > 1 or not exposure.sources[0].host
+    return {name: state if is_tested or state != READY else "not tested" for name, state in states.items()}
+
+
+def _get_members(exposure: Exposure, paths: Paths) -> dict[str, str]:
+    """Return the states by hostname. A problem of the pod counts, also if its Service publishes it."""
+    if not exposure.headless:
+        return {}
+    by_member = defaultdict(list)
+    for each in paths:
+        by_member[each.path.exposure.member].append(each)
+    problems = paths[0].destination.members.get(exposure.name, {})
+    states = {}
+    for part in exposure.split():
+        (state,) = _read_states(part, by_member[part.member]).values()
+        states[part.member] = NO_PODS if problems.get(part.member) and state in (READY, BROKEN) else state
+    return states | {name: UNKNOWN for name in problems if name not in states}
+
+
+def _read_states(exposure: Exposure, paths: Paths) -> dict[str, str]:
+    """Return the states that the proxies report. A datacenter is ready only if its paths have no other errors."""
+    statuses = {side.place: side.serving for each in paths for side in (each.source, each.destination)}
+    states = proxy_status.get_states(exposure, statuses)
+    for name, state in states.items():
+        found = summary.summarize([each for each in paths if each.path.server.datacenter == name])
+        if any(issue.severity in ("error", "suspected") for issue in found.issues) and state in (READY, "unknown"):
+            states[name] = BROKEN
+        elif found.unavailable and state == READY:
+            states[name] = "unknown"
+    return states

@@ -1,0 +1,153 @@
+"""Test the names that callers use, and the connections to applications, also while there is no traffic.
+
+No test sends a request. Servers on TCP ports may log or count connections, so they get one only after Envoy's failed.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+
+from meshkit.expose.pod import hosts
+from meshkit.expose.pod.names import AGENT_PORT, PROXY, READY
+from meshkit.expose.pod.view import Address, Export, Import, View
+
+PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
+
+INTERVAL_S = 10.0
+"""The time between two tests of a port that works, and before its first test. DNS would cache a missing new name."""
+
+TIMEOUT_S = 2.0
+CONCURRENT_TESTS = 16
+MAX_ADDRESSES = 3
+
+Test = Callable[[], str]
+"""A function that returns why a port doesn't work, or an empty string."""
+
+
+class Tests:
+    """Repeats tests by port. A failed test is repeated at once, and counts only if it fails again."""
+
+    def __init__(self) -> None:
+        self.failures: Mapping[str, str] = {}
+        self.doubts: Mapping[str, str] = {}
+        """The ports whose last test has failed."""
+        self._due: dict[str, float] = {}
+
+    def run(self, tests: Mapping[str, Test], *, delay_s: float) -> Mapping[str, str]:
+        """Run those tests that are due, and return all current failures. New ports wait for ``delay_s``."""
+        now = time.monotonic()
+        self._due = {key: self._due.get(key, now + delay_s) for key in tests}
+        due = sorted((key for key in tests if self._due[key] <= now), key=self._due.__getitem__)
+        results = _run_at_once({key: tests[key] for key in due[:CONCURRENT_TESTS]})
+        failures = {key: why for key, why in self.failures.items() if key in tests and key not in results}
+        doubts = {key: why for key, why in self.doubts.items() if key in tests and key not in results}
+        for key, why in results.items():
+            self._due[key] = now if why else now + INTERVAL_S
+            if why:
+                doubts[key] = why
+            if why and key in self.doubts:
+                failures[key] = why
+        self.failures = failures
+        self.doubts = doubts
+        return failures
+
+
+class NameTester:
+    """Resolves the name of each import, and connects to the proxies as a caller does."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._tests = Tests()
+        self.failures: dict[str, str] = {}
+
+    def __call__(self) -> None:
+        """Run the tests that are due. Skip missing Services, because DNS would cache that for callers too."""
+        ports = [each for each in self._view.imports if self._view.has_entrance(each)]
+        tests: dict[str, Test] = {each["key"]: partial(_test_name, each) for each in ports}
+        if ports:
+            tests[PROXY] = self._test_proxies
+        found = self._tests.run(tests, delay_s=INTERVAL_S)
+        self.failures = {each["key"]: why for each in ports if (why := found.get(each["key"]) or found.get(PROXY))}
+
+    def _test_proxies(self) -> str:
+        """Test the NetworkPolicy's rule for callers, because a connection through a Service may stay in this pod."""
+        pods = self._view.find_proxies()[:MAX_ADDRESSES]
+        why = next(filter(None, (_connect((address, AGENT_PORT), may_greet=False) for address, _ in pods)), "")
+        return why and f"a proxy's pod doesn't accept connections ({why})"
+
+
+class ApplicationTester:
+    """Connects to the pods of HTTP ports, and to all other servers while Envoy's connections to them fail."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._tests = Tests()
+        self._failed_connections: Mapping[str, int] = {}
+        self._tested_connections: Mapping[str, int] = {}
+
+    def add_counters(self, counters: Mapping[str, int]) -> None:
+        """Take the numbers of Envoy's failed connections."""
+        keys = (each["key"] for each in self._view.exports)
+        self._failed_connections = {key: counters.get(f"cluster.app.{key}.upstream_cx_connect_fail", 0) for key in keys}
+
+    def __call__(self) -> None:
+        """Run the tests that are due."""
+        counts = self._failed_connections
+        suspects = {key for key, count in counts.items() if count > self._tested_connections.get(key, 0)}
+        suspects |= self._tests.doubts.keys()
+        self._tested_connections = counts
+        tests: dict[str, Test] = {}
+        for each in self._view.exports:
+            is_harmless = each["protocol"] != "tcp" and not each["host"]
+            if self._view.get_state(each) == READY and (is_harmless or each["key"] in suspects):
+                tests[each["key"]] = partial(self._test, each)
+        self._view.failures = self._tests.run(tests, delay_s=0)
+
+    def _test(self, export: Export) -> str:
+        """Return why no pod accepts a connection. Envoy tries other pods too, so one that accepts is enough."""
+        addresses = [(export["host"], export["port"])] if export["host"] else self._view.find_endpoints(export)
+        why = ""
+        for address in random.sample(addresses, min(len(addresses), MAX_ADDRESSES)):
+            if not (why := _connect(address, may_greet=export["protocol"] == "tcp")):
+                break
+        return why
+
+
+def _test_name(port: Import) -> str:
+    """Return why a name doesn't work. A connection to a TCP port would reach the application, so leave that out."""
+    try:
+        address = socket.gethostbyname(port["hostname"])
+    except OSError as error:
+        return f"can't resolve the name ({error.strerror})"
+    return "" if port["protocol"] == "tcp" else _connect((address, port["port"]), may_greet=False)
+
+
+def _connect(address: Address, *, may_greet: bool) -> str:
+    try:
+        connection = socket.create_connection(address, TIMEOUT_S)
+    except OSError as error:
+        return error.strerror or str(error)
+    with connection, suppress(OSError, EOFError):
+        if may_greet:
+            hosts.answer_greeting(connection, hosts.PATIENT_S)
+    return ""
+
+
+def _run_at_once(tests: Mapping[str, Test]) -> dict[str, str]:
+    results: dict[str, str] = {}
+
+    def run(key: str) -> None:
+        results[key] = tests[key]()
+
+    threads = [threading.Thread(target=run, args=(key,), daemon=True) for key in tests]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    return results

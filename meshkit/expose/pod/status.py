@@ -1,0 +1,70 @@
+"""Define the page ``/status`` of a proxy's agent. Released proxies lack the keys that are not required."""
+
+# Without the import of annotations, TypedDict can tell which keys are required.
+from typing import NotRequired, TypedDict
+
+FAILING_SHARE = 0.2
+MIN_FAILURES = 3
+"""A port is failing if at least this share and this number of its recent requests have failed."""
+
+
+class DestinationStatus(TypedDict):
+    """An imported port in one serving datacenter.
+
+    ``detail`` is why that datacenter's proxies don't respond, and ``failure`` why they can't reach the application.
+    """
+
+    state: str
+    rtt_s: float | None
+    detail: str
+    weight: int
+    failure: NotRequired[str]
+
+
+class Outcomes(TypedDict):
+    """The recent requests or TCP connections to an imported port.
+
+    ``failed`` includes ``unanswered``, which are requests that their clients ended before any response.
+    """
+
+    requests: int
+    failed: int
+    unanswered: int
+
+
+class ProxyStatus(TypedDict):
+    """What a proxy has applied and observed. Ports have the key ``NAME.PORT``."""
+
+    config: str
+    """The digest of the applied configuration."""
+    rules: int
+    """The version of the applied traffic rules."""
+    unapplied: list[str]
+    """The files that Envoy has not loaded."""
+    errors: dict[str, str]
+    """The current error of each task."""
+    certificate_expires: str
+    exports: dict[str, str]
+    """The state of each served port."""
+    imports: dict[str, dict[str, DestinationStatus]]
+    """Each called port, by serving datacenter."""
+    open: dict[str, int]
+    """The open requests and connections by Envoy's cluster."""
+    silent_pods: NotRequired[list[str]]
+    detours: NotRequired[list[str]]
+    has_old_pods: NotRequired[bool]
+    limits: NotRequired[dict[str, int]]
+    reached_limits: NotRequired[list[str]]
+    """The limits that were reached in the last minute."""
+    name_failures: NotRequired[dict[str, str]]
+    """Why the names that callers use don't work, by called port."""
+    outcomes: NotRequired[dict[str, Outcomes]]
+    """The called ports with recent failures."""
+
+
+REQUIRED_KEYS = ProxyStatus.__required_keys__
+
+
+def is_failing(outcomes: Outcomes) -> bool:
+    """Return whether so many requests fail that the port counts as broken."""
+    return outcomes["failed"] >= max(MIN_FAILURES, FAILING_SHARE * outcomes["requests"])

@@ -1,0 +1,50 @@
+"""Read what mesh gateways have refused at their limits.
+
+``observe`` leaves this out, because waits would then connect to each gateway pod every few seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+
+from meshkit.backends.base.kube import Kube
+from meshkit.consul import envoy, gateway_refusals
+from meshkit.consul.names import GATEWAY_SELECTOR
+from meshkit.errors import MeshkitError
+from meshkit.federation.context import Context
+from meshkit.kubernetes import is_ready
+from meshkit.model.federation import Datacenter, DatacenterState
+
+
+def read_all(context: Context) -> dict[str, tuple[str, ...]]:
+    """Return the results of ``read`` by datacenter."""
+    return context.each(partial(read, context))
+
+
+def read(context: Context, dc: Datacenter) -> tuple[str, ...]:
+    """Return a text for each kind of refusal in a ready gateway pod, or for an error."""
+    texts = []
+    try:
+        kube = context.kube[dc.name]
+        for pod in kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR):
+            name = pod["metadata"]["name"]
+            if is_ready(pod) and not pod["metadata"].get("deletionTimestamp"):
+                texts += [f"since its start, {name} has {text}" for text in _read_refusals(kube, dc, name)]
+    except (MeshkitError, ValueError) as error:
+        texts.append(f"can't read the counters of the mesh gateways: {error}")
+    return tuple(texts)
+
+
+def add(dc: DatacenterState, refusals: tuple[str, ...]) -> DatacenterState:
+    """Return a datacenter's state with these refusals, unless its whole cluster can't be read."""
+    return dc if dc.error else replace(dc, gateway=replace(dc.gateway, refusals=refusals))
+
+
+def _read_refusals(kube: Kube, dc: Datacenter, pod: str) -> Iterator[str]:
+    (page,) = kube.loopback_get(pod, dc.namespace, envoy.ADMIN_PORT, [gateway_refusals.STATS])
+    counters = envoy.parse_counters(page)
+    if any(counters.values()):
+        (page,) = kube.loopback_get(pod, dc.namespace, envoy.ADMIN_PORT, [envoy.CLUSTERS])
+        yield from gateway_refusals.describe(counters, envoy.parse_document(page))

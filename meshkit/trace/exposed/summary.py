@@ -1,0 +1,90 @@
+"""Summarize the paths of all exposures as issues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from meshkit.expose import isolation
+from meshkit.expose.pod.names import READY
+from meshkit.kubernetes import kubectl
+from meshkit.runtime import hints
+from meshkit.trace import issues
+from meshkit.trace.evidence import describe_errors
+from meshkit.trace.exposed.evidence import ExposedEvidence
+from meshkit.trace.exposed.findings import find_causes
+from meshkit.trace.issues import Issue
+from meshkit.trace.result import MOST_SEVERE_FIRST
+
+NOT_ISOLATED = "exposure_not_isolated"
+ISOLATED = "the last test found that only the allowed pods can call exposed Services"
+
+
+@dataclass(frozen=True)
+class ExposureSummary:
+    """The issues of all exposures, most severe first, and the reasons why data could not be read."""
+
+    issues: tuple[Issue, ...] = ()
+    unavailable: Mapping[str, str] = field(default_factory=dict)
+    exposures: Mapping[str, str] = field(default_factory=dict)
+    """The exposure of each examined path, as ``NAMESPACE/NAME``."""
+
+
+def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
+    """Return each issue once, with its highest severity on any path."""
+    found = [issue for each in paths for issue in find_issues(each)]
+    found.sort(key=lambda issue: -MOST_SEVERE_FIRST.index(issue.severity))
+    parts = (part.unavailable for each in paths for part in (each, each.source, each.destination))
+    errors = {name: error for part in parts for name, error in part.items()}
+    return ExposureSummary(
+        issues.merge_issues((), found, ()),
+        unavailable=dict(describe_errors(errors)),
+        exposures={str(each.path): each.path.exposure.full_name for each in paths},
+    )
+
+
+def find_issues(evidence: ExposedEvidence) -> list[Issue]:
+    """Return the issues of a path. A datacenter that is drained or has no pods is a warning while another is ready."""
+    is_served = not evidence.imports or any(
+        report["state"] == READY for each in evidence.imports for report in each.values()
+    )
+    found = []
+    for finding in find_causes(evidence):
+        if finding.code not in ("cluster_unreachable", "node_lost"):  # other checks report these
+            is_spare = is_served and finding.code in ("exposure_drained", "application_no_pods")
+            softened = replace(finding, severity="warning") if is_spare else finding
+            found.append(issues.from_finding(softened, str(evidence.path)))
+    return [*found, *_find_open_import(evidence)]
+
+
+def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
+    """Yield a warning unless the last test has proven that other namespaces can't use the caller's Service."""
+    path = evidence.path
+    if evidence.source.isolation is None or not path.exposure.split():
+        return
+    outcome = isolation.get_outcome(path.exposure, path.caller, evidence.source.isolation)
+    if outcome in (isolation.ISOLATED, isolation.ALLOWED):
+        return
+    name = path.exposure.hostname
+    command = f"meshkit expose verify {path.exposure.full_name}"
+    if outcome == isolation.OPEN:
+        text = f"pods outside {path.caller} can call {name} too"
+        policies = f"{kubectl(evidence.source.context, path.caller.namespace)} get networkpolicies"
+        fix = (
+            "turn on the cluster's enforcement of NetworkPolicies, or narrow the policies that admit all pods "
+            f"({policies}). Then test again: {command}"
+        )
+    else:
+        text = f"no test has shown whether pods outside {path.caller} can call {name}"
+        fix = f"run the test: {command}"
+    fact = f"check failed: {ISOLATED}"
+    yield Issue(
+        code=NOT_ISOLATED,
+        hop="lookup",
+        datacenter=path.caller.datacenter,
+        fact=fact,
+        text=text,
+        fix=hints.complete(fix),
+        severity="warning",
+        paths=(str(path),),
+    )
