@@ -42,6 +42,19 @@ global:
     primaryGateways: []
     # For compatibility with the official chart. Has no effect.
     k8sAuthMethodHost: ""
+  # Metrics for Prometheus, on port 20200 of each pod at /metrics. A change restarts the gateways or the servers.
+  metrics:
+    # If false, the settings below have no effect.
+    enabled: false
+    enableGatewayMetrics: true
+    # The metrics of the servers. Their pods get a small Envoy that reads them with global.acls.agentToken.
+    enableAgentMetrics: false
+    # Time for which a server keeps a metric that doesn't change. Use at least twice the interval of Prometheus.
+    agentMetricsRetentionTime: 1m
+    # Leave the pod's name out of the names of the servers' gauges.
+    disableAgentHostName: false
+    # Prefixes of the servers' metrics to add or to leave out, such as consul.rpc.server.call.
+    prefixFilter: {allowList: [], blockList: []}
 
 server:
   # 1, 3 or 5.
@@ -87,6 +100,8 @@ dns:
 networkPolicies:
   # Allow only connections to servers and gateways that the mesh needs (here only).
   enabled: true
+  # Namespaces whose pods may read the metrics, in addition to kube-system (here only).
+  monitoringNamespaces: [monitoring]
 
 meshGateway:
   enabled: true

@@ -56,10 +56,17 @@ monitoring:
   # Namespaces whose pods may connect to the agent's port 9100, in addition to kube-system.
   namespaces: [monitoring]
   # These need the Prometheus operator. Set the labels that its Prometheus selects.
+  # serviceMonitor also creates PodMonitors for the proxies of exposures, and for the gateways and servers below.
   serviceMonitor: {enabled: false, intervalSeconds: 30, labels: {}}
   prometheusRule: {enabled: false, labels: {}}
   # Create a ConfigMap with a dashboard for Grafana's sidecar.
   dashboard: {enabled: false, labels: {grafana_dashboard: "1"}}
+  # Whether the Consul chart's gateways and servers have metrics. meshkit derives these values from global.metrics.
+  consul:
+    gateways: false
+    servers: false
+    # The token with which Prometheus reads the metrics of the official chart's servers. The light chart needs none.
+    serverToken: {secretName: "", secretKey: token}
   # Limits for alerts.
   thresholds:
     # Time for which a problem must last before an alert fires, such as 10m.

@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from charts.rendering import Values, find, get_error, meshkit_values, render, with_value
+from charts.rendering import CHARTS, Values, find, get_error, meshkit_values, render, with_value, workloads
+from meshkit.consul import metrics
+from meshkit.model.exposure import PROXY_LABELS
 
 SWITCHES = ("serviceMonitor", "prometheusRule", "dashboard")
 
@@ -26,7 +28,7 @@ def test_no_custom_resources_by_default() -> None:
     # operator.
     manifests = render("mesh-probe", meshkit_values("mesh-probe"))
 
-    assert {m["kind"] for m in manifests} & {"ServiceMonitor", "PrometheusRule"} == set()
+    assert {m["kind"] for m in manifests} & {"ServiceMonitor", "PodMonitor", "PrometheusRule"} == set()
     pod = find(manifests, "Deployment", "mesh-probe")["spec"]["template"]["metadata"]
     assert pod["annotations"]["prometheus.io/port"] == "9100"
 
@@ -45,6 +47,42 @@ def test_service_monitor_replaces_annotations() -> None:
     assert "prometheus.io/scrape" not in pod["annotations"]
 
 
+def test_only_proxies_have_pod_monitor_by_default() -> None:
+    (monitor,) = (each for each in render("mesh-probe", monitored()) if each["kind"] == "PodMonitor")
+
+    assert monitor["spec"] == {
+        "namespaceSelector": {"any": True},
+        "selector": {"matchLabels": PROXY_LABELS},
+        "podMetricsEndpoints": [{"port": "metrics", "path": "/metrics", "interval": "30s"}],
+    }
+
+
+@pytest.mark.parametrize("name", ["gateways", "servers"])
+def test_pod_monitor_leads_to_metrics_port_of_light_chart(name: str) -> None:
+    values = with_value(monitored(), f"monitoring.consul.{name}", value=True)
+    spec = find(render("mesh-probe", values), "PodMonitor", f"mesh-probe-{name}")["spec"]
+    pods = workloads(render("consul", metrics.enable(meshkit_values("consul"))))
+
+    (pod,) = (each for _, labels, each in pods if spec["selector"]["matchLabels"].items() <= labels.items())
+    ports = {port["name"]: port["containerPort"] for each in pod["containers"] for port in each.get("ports", ())}
+    (endpoint,) = spec["podMetricsEndpoints"]
+    addresses = [each["replacement"] for each in endpoint["relabelings"] if each["targetLabel"] == "__address__"]
+    assert [f"$1:{ports[endpoint['port']]}", *addresses][-1] == f"$1:{ports['metrics']}"
+
+
+def test_pod_monitor_with_token_verifies_servers() -> None:
+    values = with_value(monitored(), "monitoring.consul", {"servers": True, "serverToken": {"secretName": "reader"}})
+
+    (endpoint,) = find(render("mesh-probe", values), "PodMonitor", "mesh-probe-servers")["spec"]["podMetricsEndpoints"]
+
+    assert (endpoint["scheme"], endpoint["port"], endpoint["path"]) == ("https", "https", "/v1/agent/metrics")
+    assert endpoint["authorization"] == {"credentials": {"name": "reader", "key": "token"}}
+    assert endpoint["tlsConfig"] == {
+        "serverName": "server.aks.consul",
+        "ca": {"secret": {"name": "meshkit-ca", "key": "tls.crt"}},
+    }
+
+
 def test_rules_contain_thresholds_from_values() -> None:
     manifests = render("mesh-probe", monitored(down="3s", loss=0.25, window="20s", latencySeconds=0.12))
 
@@ -53,7 +91,8 @@ def test_rules_contain_thresholds_from_values() -> None:
         for group in find(manifests, "PrometheusRule", "mesh-probe")["spec"]["groups"]
         for rule in group["rules"]
     }
-    assert len(rules) == 13
+    files = (CHARTS / "mesh-probe" / "files").glob("*rules.yaml")
+    assert len(rules) == sum(path.read_text().count("- alert: ") for path in files)
     assert {rule["for"] for rule in rules.values()} == {"3s"}
     assert "[20s])) > 0.25" in rules["MeshProbeLoss"]["expr"]
     assert rules["MeshProbeSlow"]["expr"].endswith("> 0.12")
@@ -72,7 +111,7 @@ def test_dashboard_is_the_file_in_the_chart() -> None:
 def test_monitoring_can_be_disabled(off: str) -> None:
     manifests = render("mesh-probe", with_value(monitored(), off, value=False))
 
-    assert {m["kind"] for m in manifests} & {"ServiceMonitor", "PrometheusRule"} == set()
+    assert {m["kind"] for m in manifests} & {"ServiceMonitor", "PodMonitor", "PrometheusRule"} == set()
     assert "dashboard" not in yaml.safe_dump([m["metadata"]["name"] for m in manifests])
     assert "prometheus.io" not in json.dumps(manifests)
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from meshkit.config.helm_values import merge
-from meshkit.consul import images, placement, pod_webhook
+from meshkit.consul import images, metrics, placement, pod_webhook
 from meshkit.consul.names import (
     CA,
     CONSUL_RELEASE,
@@ -89,7 +89,7 @@ def consul_values(federation: Federation, datacenter: Datacenter, addresses: Map
             "primaryDatacenter": primary.name,
             "primaryGateways": [host_port(addresses[primary.name], primary.gateway_port)],
         }
-    own = _official(federation, datacenter) if federation.official else _light(federation)
+    own = _official(federation, datacenter) if federation.official else _light(federation, datacenter)
     found = get_platform(datacenter.platform)
     if found and federation.official:
         own = merge(found.values, own)
@@ -122,6 +122,7 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -
             for other, port in upstream_ports(federation, datacenter).items()
         ],
         "agent": {"archive": archive, "federation": federation.name},
+        **metrics.create_probe_values(datacenter, official=federation.official),
     }
     return merge(values, datacenter.probe)
 
@@ -152,11 +153,12 @@ def upstream_ports(federation: Federation, datacenter: Datacenter) -> dict[Datac
     }
 
 
-def _light(federation: Federation) -> Values:
+def _light(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the values that only the light chart has, such as the ACL tokens that this chart does not create."""
     values = {
         "global": {"acls": {"agentToken": _token("agent"), "dnsToken": _token("dns")}},
         "meshGateway": {"aclToken": _token("mesh-gateway")},
+        **metrics.create_light_values(datacenter),
     }
     return merge(values, images.get_light_images(federation.image_registry))
 

@@ -41,6 +41,9 @@ replace a server that restarts.
   "connect" (dict "enabled" true "enable_mesh_gateway_wan_federation" $g.federation.enabled)
   "acl" $acl
 -}}
+{{- if include "consul.hasServerMetrics" . -}}
+{{- $_ := set $config "telemetry" (include "consul.telemetry" . | fromYaml) -}}
+{{- end -}}
 {{- if gt $replicas 1 -}}
 {{- $_ := set $config "autopilot" (dict "min_quorum" $replicas) -}}
 {{- end -}}

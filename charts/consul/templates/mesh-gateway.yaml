@@ -3,6 +3,10 @@
 {{- $gateway := .Values.meshGateway }}
 {{- /* Enough for a new pod to start, and for proxies to renew their connections, which takes 15 s. */}}
 {{- $drainSeconds := 30 }}
+{{- $hasMetrics := include "consul.hasGatewayMetrics" . }}
+{{- /* With metrics, port 20200 serves them as in the official chart, so the listener for readiness moves. */}}
+{{- $readyPort := ternary 20201 20200 (not (empty $hasMetrics)) }}
+{{- $script := .Files.Get "files/gateway.sh" | replace "-envoy-ready-bind-port=20200" (printf "-envoy-ready-bind-port=%d" $readyPort) }}
 {{- $lan := dict "Address" "@LAN_ADDRESS@" "Port" (int $gateway.service.port) }}
 {{- $wan := dict "Address" $gateway.wanAddress.static "Port" (int $gateway.wanAddress.port) }}
 {{- $bind := dict "all-interfaces" (dict "address" "0.0.0.0" "port" 8443) }}
@@ -31,7 +35,7 @@ data:
   spare.json: {{ dict "Node" $name "Address" "@LAN_ADDRESS@" "Service" $spare | toJson | squote }}
   spare-entries: "{{ $spareEntries }}"
   gateway.sh: |
-    {{- .Files.Get "files/gateway.sh" | nindent 4 }}
+    {{- $script | nindent 4 }}
   drain.sh: |
     {{- .Files.Get "files/drain.sh" | nindent 4 }}
   limits.sh: |
@@ -58,7 +62,10 @@ spec:
         {{- with include "consul.noMeshAnnotations" (tpl ($gateway.annotations | default "") $) | trim }}
         {{- . | nindent 8 }}
         {{- end }}
-        consul.hashicorp.com/config-checksum: {{ printf "%s%s" $registration (.Files.Get "files/gateway.sh") | sha256sum }}
+        consul.hashicorp.com/config-checksum: {{ printf "%s%s" $registration $script | sha256sum }}
+        {{- if $hasMetrics }}
+        {{- include "consul.scrapeAnnotations" (tpl ($gateway.annotations | default "") $) | trim | nindent 8 }}
+        {{- end }}
         {{- with $gateway.annotations }}
         {{- tpl . $ | nindent 8 }}
         {{- end }}
@@ -109,14 +116,17 @@ spec:
             - --disable-hot-restart
             - --config-yaml
             - |
-              {{- .Files.Get "files/envoy.yaml" | replace "@DC@" .Values.global.datacenter | fromYaml | toYaml | nindent 14 }}
+              {{- include "consul.gatewayEnvoy" . | nindent 14 }}
           env:
             # Without a limit, this is the node's memory.
             - name: MEMORY_LIMIT
               valueFrom: {resourceFieldRef: {resource: limits.memory, divisor: "1"}}
           ports:
             - {name: gateway, containerPort: 8443}
-            - {name: ready, containerPort: 20200}
+            - {name: ready, containerPort: {{ $readyPort }}}
+            {{- if $hasMetrics }}
+            - {name: metrics, containerPort: {{ include "consul.metricsPort" . }}}
+            {{- end }}
           lifecycle:
             # Keep forwarding while services use this pod. drain.sh runs in the other container, whose image has curl.
             preStop:
@@ -124,7 +134,7 @@ spec:
                 command: [/bin/sh, -c, "for _ in $(seq {{ $drainSeconds }}); do [ -e /tmp/drained ] || sleep 1; done"]
           readinessProbe:
             # Envoy is LIVE as soon as it has its first configuration from the server.
-            httpGet: {path: /ready, port: 20200}
+            httpGet: {path: /ready, port: {{ $readyPort }}}
             periodSeconds: 1
             failureThreshold: 3
           securityContext: {{- include "consul.containerSecurity" . | nindent 12 }}

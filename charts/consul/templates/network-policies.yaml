@@ -40,6 +40,9 @@ spec:
         - {port: 8503, protocol: TCP}
         - {port: 8600, protocol: TCP}
         - {port: 8600, protocol: UDP}
+    {{- if include "consul.hasServerMetrics" . }}
+    {{- include "consul.scrapeRule" . | nindent 4 }}
+    {{- end }}
 {{- $gateways := include "consul.selector" (dict "root" . "component" "mesh-gateway") | fromYaml }}
 {{- range $name, $labels := dict "mesh-gateway" $gateways "mesh-gateway-draining" $draining }}
 ---
@@ -57,5 +60,8 @@ spec:
     # Anyone may connect, because Envoy requires a certificate of the mesh.
     - ports:
         - {port: 8443, protocol: TCP}
+    {{- if include "consul.hasGatewayMetrics" $ }}
+    {{- include "consul.scrapeRule" $ | nindent 4 }}
+    {{- end }}
 {{- end }}
 {{- end }}

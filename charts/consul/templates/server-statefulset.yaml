@@ -37,6 +37,9 @@ spec:
         {{- . | nindent 8 }}
         {{- end }}
         consul.hashicorp.com/config-checksum: {{ printf "%s%s" (include "consul.config" .) (.Files.Get "files/server.sh") | sha256sum }}
+        {{- if include "consul.hasServerMetrics" . }}
+        {{- include "consul.scrapeAnnotations" (tpl (.Values.server.annotations | default "") $) | trim | nindent 8 }}
+        {{- end }}
         {{- with .Values.server.annotations }}
         {{- tpl . $ | nindent 8 }}
         {{- end }}
@@ -107,6 +110,31 @@ spec:
             {{- end }}
             - {name: tmp, mountPath: /tmp}
         {{- include "consul.shutdownDelay" (dict "root" . "port" 8300 "seconds" 25) | nindent 8 }}
+        {{- if include "consul.hasServerMetrics" . }}
+        # No readiness probe, because a failure of the metrics must not remove the server from its Services.
+        - name: metrics
+          image: {{ .Values.global.imageEnvoy }}
+          imagePullPolicy: {{ .Values.global.imagePullPolicy }}
+          command: [/usr/local/bin/envoy]
+          args:
+            - --concurrency
+            - "1"
+            # At the level debug, Envoy would log the token.
+            - --log-level
+            - warn
+            - --disable-hot-restart
+            - --config-yaml
+            - |
+              {{- include "consul.serverEnvoy" . | fromYaml | toYaml | nindent 14 }}
+          ports:
+            - {name: metrics, containerPort: {{ include "consul.metricsPort" . }}}
+          securityContext: {{- include "consul.containerSecurity" . | nindent 12 }}
+          resources:
+            requests: {cpu: 5m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          volumeMounts:
+            - {name: token-agent, mountPath: /secrets/agent, readOnly: true}
+        {{- end }}
       volumes:
         - name: config
           configMap: {name: {{ $name }}-config}

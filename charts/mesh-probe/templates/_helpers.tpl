@@ -163,6 +163,9 @@ capabilities: {drop: [ALL]}
 {{- $rules = printf "%s%s\n" $rules (trimSuffix "\n" $groups) -}}
 {{- end -}}
 {{- $rules = $rules | replace "@source@" .Values.datacenter -}}
+{{- range $name, $isEnabled := pick .Values.monitoring.consul "gateways" "servers" -}}
+{{- $rules = $rules | replace (printf "@%s@" $name) (ternary "1" "0" $isEnabled) -}}
+{{- end -}}
 {{- range $name, $value := .Values.monitoring.thresholds -}}
 {{- $rules = $rules | replace (printf "@%s@" $name) (toString $value) -}}
 {{- end -}}
