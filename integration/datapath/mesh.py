@@ -31,7 +31,7 @@ from meshkit.expose.pod.endings import LOG, LOG_OPTIONS
 from meshkit.expose.pod.envoy_parts import create_address, create_extension
 from meshkit.expose.pod.names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
 from meshkit.lab.waiting import wait_until
-from meshkit.model.exposure import ExposedPort, Exposure, Place, Source
+from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
 from meshkit.model.federation import Datacenter, Federation
 
 TRUST_DOMAIN = "test.consul"
@@ -203,6 +203,7 @@ class Mesh(ExitStack):
         super().__init__()
         self.exposures = {}
         self.limits = DEFAULT_LIMITS | limits
+        self.access_log = ""
         self.rules = {"drained": {}, "weights": {}}
         self.intentions = [("*", "allow")]
         self.has_old_pods = False
@@ -312,7 +313,9 @@ class Mesh(ExitStack):
 
     def _create_config(self, place):
         datacenters = {each.datacenter: Datacenter(each.datacenter, each.datacenter) for each in self._places}
-        federation = Federation("test", tuple(datacenters.values()), exposures=tuple(self.exposures.values()))
+        settings = ProxySettings(place.datacenter, place.namespace, access_log=self.access_log)
+        exposures = tuple(self.exposures.values())
+        federation = Federation("test", tuple(datacenters.values()), exposures=exposures, proxies=(settings,))
         config = proxy_config.create_config(federation, datacenters[place.datacenter], place)
         del config["gateway_pods"]  # the agent would ask the machine's DNS server
         for peer in config["peers"].values():

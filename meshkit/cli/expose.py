@@ -262,6 +262,7 @@ def proxies(
       connections=3000
                       Open connections or requests to one port from one calling pod
       window=512Ki    Window of an HTTP/2 stream on http2 and grpc ports
+      accessLog=off   JSON lines on Envoy's stdout for requests and connections: off, errors or all
 
     \b
     Examples:

@@ -54,7 +54,11 @@ class Setting:
     most: int
 
 
-SETTINGS = {
+ACCESS_LOG = "accessLog"
+OFF = "off"
+LOG_LEVELS = (OFF, "errors", "all")
+
+QUANTITIES = {
     "replicas": Setting("replicas", COUNT, 2, 1, 100),
     "workers": Setting("workers", COUNT, 1, 1, 64),
     "cpu": Setting("cpu_millis", CPU, 50, 1, 64_000),
@@ -68,6 +72,9 @@ SETTINGS = {
     "agentMemory": Setting("agent_memory_bytes", BYTES, 32 * MI, 16 * MI, 256 * GI),
     "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, 256 * MI, 128 * MI, 256 * GI),
 }
+SETTINGS = (*QUANTITIES, ACCESS_LOG)
+"""All keys."""
+
 REQUESTS = ("cpu", "memory", "agentCpu", "agentMemory")
 """The keys that must not exceed the key with the suffix ``Limit``."""
 
@@ -80,7 +87,10 @@ def update(settings: ProxySettings, texts: Iterable[str]) -> ProxySettings:
         if key not in SETTINGS:
             reason = describe_unknown(key, list(SETTINGS), "setting of proxies")
             raise UsageError(f"{key!r}: {reason}", hint="use KEY=VALUE, such as cpuLimit=1")
-        changes[SETTINGS[key].field] = 0 if value == DEFAULT else _parse(key, value)
+        if key == ACCESS_LOG:
+            changes["access_log"] = _parse_log_level(value)
+        else:
+            changes[QUANTITIES[key].field] = 0 if value == DEFAULT else _parse(key, value)
     changed = replace(settings, **changes)
     _check_requests(changed)
     return changed
@@ -88,7 +98,8 @@ def update(settings: ProxySettings, texts: Iterable[str]) -> ProxySettings:
 
 def add_defaults(settings: ProxySettings) -> ProxySettings:
     """Return the values that apply. Only CPU limits can remain 0."""
-    values: dict[str, Any] = {each.field: getattr(settings, each.field) or each.default for each in SETTINGS.values()}
+    values: dict[str, Any] = {each.field: getattr(settings, each.field) or each.default for each in QUANTITIES.values()}
+    values["access_log"] = settings.access_log or OFF
     if settings.cpu_limit_millis and not settings.agent_cpu_limit_millis:
         limit = min(settings.cpu_limit_millis, AGENT_CPU_LIMIT_MILLIS)
         values["agent_cpu_limit_millis"] = max(limit, settings.agent_cpu_millis)
@@ -96,9 +107,15 @@ def add_defaults(settings: ProxySettings) -> ProxySettings:
 
 
 def describe(settings: ProxySettings) -> dict[str, str]:
-    """Return the values that are not 0 by their keys, in the form that ``update`` reads."""
-    values = {key: getattr(settings, each.field) for key, each in SETTINGS.items()}
-    return {key: SETTINGS[key].unit.format(value) for key, value in values.items() if value}
+    """Return the values that are set by their keys, in the form that ``update`` reads."""
+    values = {key: getattr(settings, each.field) for key, each in QUANTITIES.items()}
+    texts = {key: QUANTITIES[key].unit.format(value) for key, value in values.items() if value}
+    return texts | ({ACCESS_LOG: settings.access_log} if settings.access_log else {})
+
+
+def get_log_config(settings: ProxySettings) -> dict[str, str]:
+    """Return the part of the proxies' configuration for the access log, which is empty if the log is off."""
+    return {"access_log": settings.access_log} if settings.access_log else {}
 
 
 def get_resources(settings: ProxySettings, *, for_agent: bool) -> dict[str, dict[str, str]]:
@@ -111,8 +128,16 @@ def get_resources(settings: ProxySettings, *, for_agent: bool) -> dict[str, dict
     }
 
 
+def _parse_log_level(text: str) -> str:
+    if text in (OFF, DEFAULT):
+        return ""
+    if text not in LOG_LEVELS:
+        raise UsageError(f"invalid value {text!r} for {ACCESS_LOG}", hint=f"use one of: {', '.join(LOG_LEVELS)}")
+    return text
+
+
 def _parse(key: str, text: str) -> int:
-    setting = SETTINGS[key]
+    setting = QUANTITIES[key]
     found = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]{1,6})?)([A-Za-z]*)", text)
     number = Decimal(found[1]) * setting.unit.factors.get(found[2], 0) if found else Decimal(0)
     if number != int(number) or not setting.least <= number <= setting.most:
@@ -125,8 +150,8 @@ def _check_requests(settings: ProxySettings) -> None:
     applied = add_defaults(settings)
     texts = describe(applied)
     for key in REQUESTS:
-        limit = getattr(applied, SETTINGS[f"{key}Limit"].field)
-        if limit and getattr(applied, SETTINGS[key].field) > limit:
+        limit = getattr(applied, QUANTITIES[f"{key}Limit"].field)
+        if limit and getattr(applied, QUANTITIES[key].field) > limit:
             raise UsageError(
                 f"{key}={texts[key]} is more than {key}Limit={texts[f'{key}Limit']}",
                 hint=f"lower {key}, or add the setting {key}Limit={texts[key]}",

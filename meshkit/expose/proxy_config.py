@@ -45,6 +45,7 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
         "imports": [_create_import(each, port) for each in split_all(called) for port in each.ports],
         "exports": [_create_export(each, port, dc) for each in split_all(served) for port in each.ports],
         "limits": get_limits(federation.get_proxy_settings(place)),
+        **proxy_settings.get_log_config(federation.get_proxy_settings(place)),
     }
     if not federation.official:
         config["gateway_pods"] = {"host": f"{GATEWAY_PODS}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}

@@ -199,6 +199,12 @@ class ProxySettings:
     agent_cpu_limit_millis: int = 0
     agent_memory_bytes: int = 0
     agent_memory_limit_bytes: int = 0
+    access_log: str = ""
+    """``errors`` or ``all``, or empty if the log is off."""
+
+    def to_json(self) -> dict[str, Any]:
+        """Return the entry in the desired state. Releases without an access log refuse its key, so omit it if unset."""
+        return {key: value for key, value in asdict(self).items() if value or key != "access_log"}
 
     @property
     def place(self) -> Place:

@@ -119,6 +119,7 @@ def test_bad_input_changes_nothing(run, world):
         "expose proxies aks/web --set memoryLimit=512m": "from 128Mi to 256Gi",
         "expose proxies aks/web --set window=1Ki": "from 64Ki to 64Mi",
         "expose proxies aks/web --set cpu=2 --set cpuLimit=1": "cpu=2 is more than cpuLimit=1",
+        "expose proxies aks/web --set accessLog=on": "use one of: off, errors, all",
         "expose proxies aks --set workers=2": "expected CLUSTER/NAMESPACE",
         "expose proxies gke/web --set workers=2": "has no datacenter gke",
         "expose proxies --set workers=2": "expected a namespace",
@@ -189,6 +190,33 @@ def test_mesh_yaml_and_render_contain_options_and_settings(run, world, tmp_path)
     assert (after.exposures, after.proxies) == (before.exposures, before.proxies)
     file.write_text(file.read_text().replace("cpuLimit", "cpuLimits"))
     assert "did you mean cpuLimit?" in run(f"federate -f {file}", 2).err
+
+
+def test_access_log_reaches_proxies_without_new_pods(run, world, fake):
+    run(EXPOSE)
+    config = fake.read("aks", "web")
+    pod = find(world, "Deployment")["spec"]["template"]
+    run("expose proxies aks/web --set accessLog=errors")
+    assert fake.read("aks", "web")["access_log"] == "errors"
+    assert find(world, "Deployment")["spec"]["template"] == pod
+    assert "accessLog=errors" in run("expose proxies").out
+    run("expose proxies aks/web --set accessLog=off")
+    assert fake.read("aks", "web") == config
+
+
+def test_access_log_is_stored_only_if_set(run, world):
+    run("expose proxies aks/web --set workers=2 --set accessLog=all")
+    assert b'"access_log": "all"' in world.state.identity().dump()
+    run("expose proxies aks/web --set accessLog=off")
+    assert b"access_log" not in world.state.identity().dump()
+
+
+def test_mesh_yaml_turns_access_log_off_without_quotes(run, world, tmp_path):
+    run(f"{EXPOSE} --proxy-setting accessLog=all")
+    file = tmp_path / "mesh.yaml"
+    file.write_text(run("init").out.replace("accessLog: all", "accessLog: off"))
+    run(f"federate -f {file}")
+    assert world.state.identity().federation.proxies == ()
 
 
 def test_leave_removes_settings(run, world):

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
 
+from meshkit.expose.pod import envoy_access_log
 from meshkit.expose.pod.envoy_parts import create_extension, create_header, create_source, typed
 from meshkit.expose.pod.names import ERROR_HEADER, SERVICE_HEADER
 from meshkit.expose.pod.view import Import, Json, View
@@ -139,6 +140,7 @@ def create_entrance(view: View, port: Import) -> Json:
         http_protocol_options=HTTP1 | old_clients | {"ignore_http_11_upgrade": IGNORED_UPGRADES},
         common_http_protocol_options=MAX_HEADERS | {"idle_timeout": "0s"},
         local_reply_config={"mappers": [too_large, _create_reply_mapper("source", ALWAYS)]},
+        **envoy_access_log.create_for_entrance(view, port),
     )
 
 
@@ -152,14 +154,15 @@ def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
         [REMOVE_OWN],
         http2_protocol_options=create_http2(view.limits["window_bytes"]) | PINGS,
         **(LINGER if is_for_uploads else {}),
+        **envoy_access_log.create_for_routes(view, envoy_access_log.SERVING),
     )
 
 
 def create_loopback(view: View, routes: str) -> Json:
     """Return the filter for requests of the agent and of Envoy itself. ``routes`` names a file with routes."""
     rds = {"route_config_name": routes, "config_source": create_source(routes)}
-    linger = LINGER if routes == "overflow" else {}
-    return _create_manager(view, "source", [UPLOAD_MARKER, GRPC_STATS], [], stat_prefix=routes, rds=rds, **linger)
+    more = LINGER | envoy_access_log.create_for_routes(view, envoy_access_log.CALLING) if routes == "overflow" else {}
+    return _create_manager(view, "source", [UPLOAD_MARKER, GRPC_STATS], [], stat_prefix=routes, rds=rds, **more)
 
 
 def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: Sequence[Json], **more: Any) -> Json:

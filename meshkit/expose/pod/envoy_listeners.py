@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from meshkit.expose.pod import endings, envoy_http
+from meshkit.expose.pod import endings, envoy_access_log, envoy_http
 from meshkit.expose.pod.envoy_clusters import (
     count_calling_attempts,
     count_serving_attempts,
@@ -115,6 +115,7 @@ def _create_tcp_chains(view: View, export: Export) -> Iterator[Json]:
                 "filters": [
                     _create_tcp_proxy(
                         endings.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
+                        envoy_access_log.create_for_tcp(view, export, caller=datacenter),
                         cluster=f"app.{key}",
                         max_connect_attempts=count_serving_attempts(view, export),
                     )
@@ -142,23 +143,26 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> list[Json]:
     key = port["key"]
     if port["protocol"] != "tcp":
         return [envoy_http.create_entrance(view, port)]
+    logs = envoy_access_log.create_for_tcp(view, port)
     if routing.is_tunneled:
         tunnel = {"hostname": f"{port['name']}:{port['port']}", "headers_to_add": [create_header(SERVICE_HEADER, key)]}
-        return [_create_tcp_proxy("", cluster="tunnel", tunneling_config=tunnel)]
+        return [_create_tcp_proxy("", logs, cluster="tunnel", tunneling_config=tunnel)]
     chosen = [
         {"name": get_tcp_cluster(view, f"to.{key}.{name}", port["peers"][name]), "weight": weight}
         for name, weight in routing.weights.items()
     ]
     if not chosen:
-        return []
+        # A filter whose cluster doesn't exist closes connections too, and can log them.
+        return [_create_tcp_proxy("", logs, cluster="none")] if logs else []
     attempts = count_calling_attempts(view, (port["peers"][name] for name in routing.weights))
-    return [
-        _create_tcp_proxy(endings.CALLING_FORMAT, weighted_clusters={"clusters": chosen}, max_connect_attempts=attempts)
-    ]
+    clusters = {"clusters": chosen}
+    return [_create_tcp_proxy(endings.CALLING_FORMAT, logs, weighted_clusters=clusters, max_connect_attempts=attempts)]
 
 
-def _create_tcp_proxy(log_format: str, max_connect_attempts: int = 2, **settings: Any) -> Json:
-    """Return a filter without an idle timeout."""
+def _create_tcp_proxy(
+    log_format: str, access_logs: Sequence[Json] = (), max_connect_attempts: int = 2, **settings: Any
+) -> Json:
+    """Return a filter without an idle timeout. ``log_format`` is for the log from which the agent counts."""
     log = create_extension(
         "log",
         "access_loggers.file.v3.FileAccessLog",
@@ -171,6 +175,6 @@ def _create_tcp_proxy(log_format: str, max_connect_attempts: int = 2, **settings
         stat_prefix="tcp",
         idle_timeout="0s",
         max_connect_attempts=max_connect_attempts,
-        access_log=[log] if log_format else [],
+        access_log=[log, *access_logs] if log_format else list(access_logs),
         **settings,
     )

@@ -9,6 +9,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from meshkit.expose.pod import envoy_access_log
 from meshkit.expose.pod.envoy_clusters import (
     SHORT_ATTEMPTS,
     SHORT_PAUSES,
@@ -63,10 +64,11 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
         forward = partial(
             _forward, f"to.{key}", old=routings[key].old, attempts=count_calling_attempts(view, port["peers"].values())
         )
+        mark = envoy_access_log.mark(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
             match = _match(key, {"name": ATTEMPT_HEADER, "string_match": {"exact": str(attempt)}})
-            routes.append({"match": match, **forward({name: 1})})
-        routes.append({"match": _match(key), **forward(routings[key].weights)})
+            routes.append({"match": match, **forward({name: 1}), **mark})
+        routes.append({"match": _match(key), **forward(routings[key].weights), **mark})
     return _create_table("overflow", routes, request_headers_to_remove=[ATTEMPT_HEADER])
 
 
@@ -119,7 +121,7 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
         ]
     else:
         routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
-    return [each | {"typed_per_filter_config": guards} for each in routes]
+    return [each | {"typed_per_filter_config": guards} | envoy_access_log.mark(view, export) for each in routes]
 
 
 def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Json]:
