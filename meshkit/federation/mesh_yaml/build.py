@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from meshkit.config import file
+from meshkit.config import file, proxy_settings
 from meshkit.config.names import RULE, datacenter_name, is_valid
 from meshkit.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
+from meshkit.consul import metrics
 from meshkit.errors import UsageError
 from meshkit.federation.mesh_yaml import consul_chart, schema
 from meshkit.federation.mesh_yaml.consul_chart import Chart
@@ -249,11 +250,14 @@ def _create_federation(form: FederationSchema, chart: Chart) -> Federation:
         image_registry=form.imageRegistry,
         dns=form.dns,
         expose=tuple(entry.create_request() for entry in form.expose),
-        proxy_entries={
-            place: [f"{key}={value}" for key, value in settings.items()] for place, settings in form.proxies.items()
-        },
+        proxy_entries={place: _format_settings(settings) for place, settings in form.proxies.items()},
         failover={service: () if to == "nearest" else tuple(to) for service, to in form.failover.items()},
     )
+
+
+def _format_settings(settings: Mapping[str, Any]) -> list[str]:
+    """Return the settings of proxies as ``KEY=VALUE``. YAML reads the word off as false."""
+    return [f"{key}={proxy_settings.OFF if value is False else value}" for key, value in settings.items()]
 
 
 def _create_datacenter(name: str, entry: DatacenterSchema, form: FederationSchema, primary: str) -> Datacenter:
@@ -265,6 +269,8 @@ def _create_datacenter(name: str, entry: DatacenterSchema, form: FederationSchem
 
     settings = {field: get(key) for field, key in SETTINGS.items()}
     settings["gateway_annotations"] = {**form.gatewayAnnotations, **entry.gatewayAnnotations}
+    if get("metrics"):
+        settings["values"] = metrics.enable(entry.values)
     return Datacenter(name, entry.context or name, primary=name == primary, **settings)
 
 

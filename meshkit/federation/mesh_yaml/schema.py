@@ -88,6 +88,7 @@ class SharedSchema(SchemaModel):
     gatewayInternal: Internal = False
     gatewaySourceRanges: SourceRanges = Field(default_factory=list)
     gatewayAnnotations: Annotations = Field(default_factory=dict)
+    metrics: Annotated[bool, Field(description="true or false")] = False
 
 
 class DatacenterSchema(ClusterSpec, SharedSchema):
