@@ -15,6 +15,7 @@ import yaml
 
 from charts.rendering import CHARTS
 from linux_only import require_programs
+from meshkit.expose.pod import counters
 from meshkit.pods.inside import prometheus
 from meshkit.probes.agent import peer_results
 from meshkit.probes.agent.metrics import Metrics
@@ -104,22 +105,24 @@ def test_dashboard_uses_existing_metrics() -> None:
     """Each panel of the dashboard has a query, and all queries use metrics that exist."""
     dashboard = json.loads((CHART / "files" / "dashboard.json").read_text())
     asked = set()
-    for panel in dashboard["panels"]:
+    for panel in (each for each in dashboard["panels"] if each["type"] != "row"):
         assert panel["targets"], panel["title"]
         for target in panel["targets"]:
             names = METRIC.findall(target["expr"])
-            assert names, target["expr"]
+            # integration/federation/test_metrics.py runs the queries for the metrics of Consul and Envoy.
+            assert names or "consul_" in target["expr"], target["expr"]
             asked |= {SUFFIX.sub("", name) for name in names}
     for variable in dashboard["templating"]["list"]:
         asked |= set(METRIC.findall(json.dumps(variable.get("query", ""))))
 
-    assert asked - _exposed() == set()
+    assert asked - _exposed() - _find_proxy_metrics() == set()
 
 
 def test_prometheus_accepts_queries_of_dashboard(tmp_path: Path) -> None:
     # The dashboard's queries are checked as recording rules, after Grafana's variables have been replaced.
     dashboard = json.loads((CHART / "files" / "dashboard.json").read_text())
-    queries = [target["expr"].replace("$__rate_interval", "5m") for p in dashboard["panels"] for target in p["targets"]]
+    targets = (target for panel in dashboard["panels"] for target in panel.get("targets", ()))
+    queries = [target["expr"].replace("$__rate_interval", "5m") for target in targets]
     rules = [{"record": f"panel:{place}", "expr": query} for place, query in enumerate(queries)]
     (tmp_path / "queries.yaml").write_text(yaml.safe_dump({"groups": [{"name": "dashboard", "rules": rules}]}))
 
@@ -163,6 +166,16 @@ def _metrics() -> Metrics:
     )
     metrics.add([summary])
     return metrics
+
+
+def _find_proxy_metrics() -> set[str]:
+    """Return the names of all metrics of an exposure's proxy."""
+    source = "".join(path.read_text() for path in Path(counters.__file__).parent.glob("*.py"))
+    return {
+        *(f"{counters.PREFIX}{key}_total" for key in counters.COUNTERS),
+        *(f"{counters.PREFIX}{key}" for key in counters.GAUGES),
+        *re.findall(r'"(meshkit_[a-z_]+)"', source),
+    }
 
 
 def _exposed() -> set[str]:
