@@ -36,8 +36,11 @@ gatewayPort: 443
 # gatewaySourceRanges: [203.0.113.0/24]
 # gatewayAnnotations: {service.beta.kubernetes.io/azure-load-balancer-internal-subnet: gateways}
 
+# Serve the metrics of the mesh gateways and Consul servers to Prometheus. A change restarts both.
+# metrics: true
+
 # Datacenters by name (lowercase letters, digits, dashes), each with its kubeconfig context.
-# namespace, servers and all keys that begin with "gateway" can also be set for a single datacenter.
+# namespace, servers, metrics and all keys that begin with "gateway" can also be set for a single datacenter.
 datacenters:
   aks:
     context: aks
