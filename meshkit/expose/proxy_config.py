@@ -59,6 +59,7 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
             if each.headless
         ],
         "limits": get_limits(federation.get_proxy_settings(place)),
+        **proxy_settings.get_log_config(federation.get_proxy_settings(place)),
     }
     if not federation.official:
         config["gateway_pods"] = {"host": f"{GATEWAY_PODS}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}
