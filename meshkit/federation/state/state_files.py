@@ -72,7 +72,7 @@ class FederationIdentity:
         data = asdict(self.federation)
         del data["expose"], data["proxy_entries"]
         names = {dc.name for dc in self.federation.datacenters}
-        data["proxies"] = [each for each in data["proxies"] if each["datacenter"] in names]
+        data["proxies"] = [each.to_json() for each in self.federation.proxies if each.datacenter in names]
         data["exposures"] = [each.to_json() for each in self.federation.exposures]
         for key in ("exposures", "proxies"):
             if not data[key]:
