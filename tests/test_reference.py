@@ -18,8 +18,6 @@ from pydantic.fields import FieldInfo
 from typer.testing import CliRunner
 
 from fakes import evidence
-from meshkit.checks import gateways
-from meshkit.checks.catalog import ALL_CHECKS
 from meshkit.cli.app import app
 from meshkit.config import duration
 from meshkit.config.schema_base import SchemaModel
@@ -27,11 +25,11 @@ from meshkit.consul.capabilities import CAPABILITIES
 from meshkit.errors import PAGES as ERRORS
 from meshkit.federation.mesh_yaml import schema
 from meshkit.federation.mesh_yaml.template import template
+from meshkit.health.catalog import CHECKS
 from meshkit.probes.specs import probe_fields, probe_schema
 from meshkit.report.trace import as_text
 from meshkit.trace.cause import PAGE_NAMES, Cause, fill_placeholders
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.exposed.health import EXPOSURE_CHECKS
 from meshkit.trace.hops import DESCRIPTIONS, PLAIN_HOPS
 from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.mesh.diagnosis import diagnose
@@ -42,7 +40,6 @@ ROOT = Path(__file__).parent.parent
 UPDATE = "MESHKIT_UPDATE_GOLDEN"
 PART = re.compile(r"(<!-- generated: ([\w-]+) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 PAGES = [path for path in (ROOT / "README.md", *(ROOT / "docs").rglob("*.md")) if PART.search(path.read_text("utf-8"))]
-CHECKS = (*ALL_CHECKS, gateways.LIMITS, *EXPOSURE_CHECKS)
 MISSING = "(description missing)"
 PIPE = r"\|"
 COMMAND = re.compile(r"(?:(?<=: )|^)((?:kubectl|meshkit|helm) .*)$")

@@ -15,7 +15,6 @@ from federation.mesh import NAME, wait_for
 from pasting import shell
 
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
-from meshkit.checks.catalog import ALL_CHECKS
 from meshkit.checks.check import Violation, fill_hint
 from meshkit.consul.names import GATEWAY_SERVICE, probe_service
 from meshkit.events import ignore
@@ -23,6 +22,7 @@ from meshkit.federation import connections
 from meshkit.federation.context import Context
 from meshkit.federation.observe import observe
 from meshkit.federation.state.state_directory import State
+from meshkit.health.catalog import CHECKS
 from meshkit.runtime import invocation
 from meshkit.trace.cause import Cause, Detection
 from meshkit.trace.hops import ServicePath, ServiceRef
@@ -99,7 +99,7 @@ def _list_causes(value: str) -> Iterator[Cause[Evidence]]:
 def _render_hints(context: Context, path: ServicePath) -> Iterator[tuple[str, str]]:
     """Yield the hint of each check for both datacenters."""
     state = observe(context)
-    for check in ALL_CHECKS:
+    for check in CHECKS:
         for end in (path.source, path.destination):
             hint = fill_hint(check.hint, [Violation(end.datacenter, "", path.destination.service)], state)
             # Only the user knows which service may connect.

@@ -1,4 +1,4 @@
-"""Break the paths of exposures in real clusters. Each function breaks one, yields, and then undoes what no hint does."""
+"""Break the paths of exposures in real clusters. Each function yields, and then undoes what no hint repairs."""
 
 import base64
 import json

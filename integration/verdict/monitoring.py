@@ -24,12 +24,13 @@ PORT = 9090
 WAITING_S = 4
 """The rules' waiting time in the copy that the label ``rules=quick`` marks. The other copy has the default."""
 
-SCRIPT = f"""echo [] > /tmp/targets.json
+TARGETS = "/tmp/targets.json"  # noqa: S108 - in the pod
+SCRIPT = f"""echo [] > {TARGETS}
 exec prometheus --config.file=/config/prometheus.yaml --storage.tsdb.path=/tmp/data --web.listen-address=:{PORT}"""
 CONFIG = {
     "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
     "rule_files": ["rules.yaml"],
-    "scrape_configs": [{"job_name": "pods", "file_sd_configs": [{"files": ["/tmp/targets.json"]}]}],
+    "scrape_configs": [{"job_name": "pods", "file_sd_configs": [{"files": [TARGETS]}]}],
 }
 
 
@@ -87,7 +88,7 @@ class Monitoring:
             if (annotations := each["metadata"].get("annotations", {})).get("prometheus.io/scrape") == "true"
         )
         if targets != self._targets:
-            script = f"echo '{json.dumps([{'targets': targets}])}' > /tmp/new && mv /tmp/new /tmp/targets.json"
+            script = f"echo '{json.dumps([{'targets': targets}])}' > /tmp/new && mv /tmp/new {TARGETS}"
             assert not self._shop.run(script, NAMESPACE, "prometheus", self._datacenter)
             self._targets = targets
 

@@ -1,6 +1,6 @@
 """Run exposed applications, and a plain client that tells whether calls work.
 
-``web`` (HTTP), ``redis`` (TCP), ``db`` (headless) and ``secure`` (JWT) run in the far cluster, and ``both`` in each one.
+``web`` (HTTP), ``redis`` (TCP), ``db`` (headless) and ``secure`` (JWT) run in the far cluster, and ``both`` in both.
 """
 
 import base64

@@ -18,7 +18,7 @@ LONGEST_S = 180.0
 
 @dataclass(frozen=True)
 class Report:
-    """What a view reports. ``codes`` are those of its problems or the names of its alerts, and ``texts`` their hints."""
+    """What a view reports. ``codes`` are those of its problems or the names of its alerts. ``texts`` have hints."""
 
     is_healthy: bool
     codes: frozenset

@@ -20,6 +20,7 @@ from meshkit.health.observation import Observation
 from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
 from meshkit.trace.evidence import DataSource, describe_errors
+from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Checked, DoctorReport
 from meshkit.trace.mesh.collect import registered, tokens
@@ -32,6 +33,8 @@ CONCURRENT_TRACES = 4
 
 TRACE_S = HANDSHAKES_END_S + tokens.TIMEOUT_S + 3.0
 SERVICES_S = 30.0
+OBSERVATION_S = 120.0
+OBSERVATION = DataSource("meshkit check")
 NO_VERDICT = "no request succeeded, and the cause is unknown"
 
 
@@ -47,9 +50,12 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
         for dc in context.federation.datacenters
     }
     results, failed = call_all(calls, SERVICES_S)
-    observation = observation or reader.read_federation(context, deep=True)
-    checks = list(_run_checks(observation))
-    exposed = observation.exposed
+    if observation is None:
+        read, unread = call_all({OBSERVATION: partial(reader.read_federation, context, deep=True)}, OBSERVATION_S)
+        observation = read.get(OBSERVATION)
+        failed |= unread
+    checks = list(_run_checks(observation)) if observation else []
+    exposed = observation.exposed if observation else ExposureSummary()
     more = (issue for each in (*results.values(), exposed.issues) for issue in each)
     found = issues.merge_issues(diagnoses, more, checks)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}

@@ -10,7 +10,7 @@ import pytest
 
 from fakes.clock import START
 from meshkit.checks import check
-from meshkit.checks.catalog import ALL_CHECKS, CONVERGENCE
+from meshkit.checks.catalog import CONVERGENCE, FEDERATION_CHECKS
 from meshkit.consul.names import SERVER_CERT
 from meshkit.model.federation import (
     CertificateState,
@@ -23,7 +23,7 @@ from meshkit.model.federation import (
 from meshkit.model.nodes import Crowding, LostNode
 from meshkit.trace.mesh.causes import MESH_CAUSES
 
-CHECKS = {c.code: c for c in ALL_CHECKS}
+CHECKS = {c.code: c for c in FEDERATION_CHECKS}
 
 
 def with_eks(state: FederationState, **changes: Any) -> FederationState:
@@ -64,9 +64,9 @@ def verdict(state: FederationState, code: str) -> tuple[str, str]:
 
 
 def test_run_passes_for_healthy_federation(healthy: FederationState) -> None:
-    results = check.run(healthy, ALL_CHECKS)
+    results = check.run(healthy, FEDERATION_CHECKS)
     assert {(r.verdict, r.detail, r.hint) for r in results} == {("pass", "", "")}
-    assert len(results) == len(CHECKS) == len(ALL_CHECKS)
+    assert len(results) == len(CHECKS) == len(FEDERATION_CHECKS)
 
 
 BROKEN = {
@@ -228,7 +228,7 @@ def test_check_fails(healthy: FederationState, code: str) -> None:
 
 def test_failover_with_wildcard_intention_is_allowed(healthy: FederationState) -> None:
     state = with_failover(healthy, "aks", allowed="*")
-    assert {r.verdict for r in check.run(state, ALL_CHECKS) if r.category == "failover"} == {"pass"}
+    assert {r.verdict for r in check.run(state, FEDERATION_CHECKS) if r.category == "failover"} == {"pass"}
 
 
 def test_lab_gets_no_support_warning(healthy: FederationState) -> None:
@@ -331,7 +331,7 @@ def test_certificate_check_accepts_a_third_of_the_lifetime(healthy: FederationSt
     assert verdict(with_eks(healthy, certificates=(enough,), skew_s=86_400.0), "certificate_expiring")[0] == "warn"
 
 
-@pytest.mark.parametrize("made", ALL_CHECKS, ids=lambda made: made.code)
+@pytest.mark.parametrize("made", FEDERATION_CHECKS, ids=lambda made: made.code)
 def test_page_explains_check(made: check.Check) -> None:
     page = check.render_page(made)
 
@@ -342,10 +342,10 @@ def test_page_explains_check(made: check.Check) -> None:
 
 
 def test_codes_of_related_causes_exist() -> None:
-    assert {code for made in ALL_CHECKS for code in made.codes} <= {cause.code for cause in MESH_CAUSES}
+    assert {code for made in FEDERATION_CHECKS for code in made.codes} <= {cause.code for cause in MESH_CAUSES}
 
 
 def test_convergence_is_part_of_all_checks() -> None:
-    assert [c for c in ALL_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
-    others = {c.category for c in ALL_CHECKS} - {c.category for c in CONVERGENCE}
+    assert [c for c in FEDERATION_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
+    others = {c.category for c in FEDERATION_CHECKS} - {c.category for c in CONVERGENCE}
     assert others == {"clusters", "nodes", "trust", "failover"}

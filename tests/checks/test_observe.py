@@ -17,11 +17,17 @@ from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import find_link_problem, observe
+from meshkit.health.evaluator import evaluate
+from meshkit.health.observation import Observation
 from meshkit.model.federation import Datacenter, FederationState, ServerState
 from meshkit.model.nodes import LostNode
 
 CALLS = 32
 """Number of calls to one cluster, including the calls that find drift."""
+
+
+def is_healthy(state):
+    return evaluate(Observation(**vars(state))).healthy
 
 
 @pytest.fixture
@@ -35,7 +41,7 @@ def mesh() -> FakeFederation:
 def test_observe_returns_state_of_healthy_federation(mesh: FakeFederation) -> None:
     context = mesh.context()
     seen = observe(context, create_finder(context))
-    assert seen.healthy
+    assert is_healthy(seen)
     assert [dc.consul_version for dc in seen.datacenters] == ["1.22.7", "1.22.7"]
     assert [dc.gateway.address for dc in seen.datacenters] == ["203.0.113.1", "203.0.113.2"]
     assert [[c.name for c in dc.certificates] for dc in seen.datacenters] == [["meshkit-ca", "meshkit-server-cert"]] * 2
@@ -66,7 +72,7 @@ def test_observe_reports_unreachable_cluster(mesh: FakeFederation) -> None:
     mesh.clusters["eks"].faults.unreachable = True
     seen = observe(mesh.context())
     aks, eks = seen.datacenters
-    assert not seen.healthy
+    assert not is_healthy(seen)
     assert (aks.error, eks.error) == ("", "eks: can't connect to the API server")
     assert aks.consul
     assert {link.reason for link in seen.links} == {"eks: can't connect to the API server"}
@@ -83,7 +89,7 @@ def test_observe_reports_drift_as_unknown_if_helm_fails(mesh: FakeFederation) ->
         raise MeshkitError("helm did not answer within 60 s", hint="try again", scope=dc.name)
 
     seen = observe(mesh.context(), no_helm)
-    assert seen.healthy
+    assert is_healthy(seen)
     assert [dc.error for dc in seen.datacenters] == ["", ""]
     assert [dc.drift for dc in seen.datacenters] == [
         ("can't compare the cluster with the desired state: helm did not answer within 60 s",)
@@ -108,7 +114,7 @@ def test_observe_reports_unreachable_servers(mesh: FakeFederation) -> None:
 def test_observe_reports_broken_links(mesh: FakeFederation) -> None:
     mesh.wan.cut("aks", "eks")
     seen = observe(mesh.context())
-    assert not seen.healthy
+    assert not is_healthy(seen)
     assert [link.healthy for link in seen.links] == [False, False]
     assert all(link.reason for link in seen.links)
     assert not any(dc.error or dc.consul_error for dc in seen.datacenters)
@@ -191,7 +197,7 @@ def count_calls(clusters: int) -> int:
     consul = {dc.name: _Counting(context.consul(dc.name), calls, dc.name) for dc in made.federation.datacenters}
     kube = {name: _Counting(cluster, calls, name) for name, cluster in context.kube.items()}
     context = replace(context, kube=kube, consul=consul.__getitem__)
-    assert observe(context, create_finder(context)).healthy
+    assert is_healthy(observe(context, create_finder(context)))
     return max(calls.values())
 
 
@@ -224,7 +230,7 @@ def test_drift_is_found_while_clusters_are_read(mesh: FakeFederation, monkeypatc
         return ()
 
     monkeypatch.setattr(FakeConsul, "services", wait_for_drift)
-    assert observe(mesh.context(), find_drift).healthy
+    assert is_healthy(observe(mesh.context(), find_drift))
 
 
 def test_observe_validates_certificates_by_clock_of_cluster(mesh: FakeFederation) -> None:

@@ -10,15 +10,15 @@ from fakes import evidence
 from fakes.proxies import FakeProxies
 from meshkit.api import plain_traces
 from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSAL, UNREACHABLE
+from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
 from meshkit.expose.proxy_config import get_identity
 from meshkit.federation import runner
+from meshkit.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.model.exposure import Place
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.trace.exposed.causes.application import NO_KEYS, RESET
 from meshkit.trace.exposed.collect import gather, namespaces, ports
-from meshkit.trace.exposed.evidence import CONNECTED, NEEDS_JWT, REFUSED, TIMED_OUT
-from meshkit.trace.exposed.health import EXPOSURE_CHECKS
+from meshkit.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
 from meshkit.trace.mesh.collect import registered
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.mesh.evidence import Rule

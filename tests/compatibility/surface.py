@@ -15,16 +15,14 @@ import typer
 
 import meshkit
 from meshkit import errors
-from meshkit.checks import gateways
-from meshkit.checks.catalog import ALL_CHECKS
 from meshkit.cli.app import app
 from meshkit.compatibility import command_line, documents, metrics
 from meshkit.deploy import release, strategy
 from meshkit.federation.mesh_yaml import schema
+from meshkit.health.catalog import CHECKS
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.specs import probe_fields, probe_schema
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.exposed.health import EXPOSURE_CHECKS
 from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.plain.causes import PLAIN_CAUSES
 
@@ -209,7 +207,7 @@ def find_agent_names() -> Names:
     """Yield the agent's metrics, labels and routes."""
     agent = "meshkit/probes/agent/*.py"
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
-    yield "metrics", search("docs/reference/metrics.md", r"meshkit_traffic_[a-z_]+")
+    yield "metrics", search("docs/reference/metrics.md", r"meshkit_(?:traffic|exposure|proxy)_[a-z_]+")
     yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
     yield "routes agent", search("meshkit/probes/agent/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
@@ -217,7 +215,7 @@ def find_agent_names() -> Names:
 
 def _find_codes() -> Names:
     yield "codes errors", errors.PAGES
-    yield "codes checks", [check.code for check in (*ALL_CHECKS, gateways.LIMITS, *EXPOSURE_CHECKS)]
+    yield "codes checks", [check.code for check in CHECKS]
     yield "codes causes", [cause.code for cause in (*MESH_CAUSES, *EXPOSURE_CAUSES, *PLAIN_CAUSES)]
     yield "codes probes", REASONS
     yield "codes exit", [str(kind.exit_code) for kind in (errors.MeshkitError, *errors.MeshkitError.__subclasses__())]

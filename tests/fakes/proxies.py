@@ -5,18 +5,20 @@ from functools import partial
 
 from meshkit.backends.base.kube import Ref
 from meshkit.expose.pod.names import CONFIG_KEY, DRAINED, PROXY, READY, RULES, UNREACHABLE
+from meshkit.expose.pod.status import DestinationStatus
 
 
 class FakeProxies:
     """The proxies of a fake federation, whose clusters get the Service shop/backend and the namespace web.
 
-    ``states`` replaces the state of a datacenter. ``status`` replaces fields of /status, or removes them with None.
-    ``pages`` replaces other pages.
+    ``states`` replaces the state of a datacenter, and ``failures`` has why its application is unreachable. ``status``
+    replaces fields of /status, or removes them with None. ``pages`` replaces other pages.
+    integration/datapath/test_status_contract.py compares /status with that of real proxies.
     """
 
     def __init__(self, world):
         self._world = world
-        self.states, self.status = {}, {}
+        self.states, self.failures, self.status = {}, {}, {}
         self.pages = {"/request": {"status": 200, "error": "", "seconds": 0.07}}
         for name, cluster in world.clusters.items():
             cluster.proxies = partial(self._answer, name)
@@ -47,7 +49,13 @@ class FakeProxies:
         def describe(port):
             first = next((name for name in port["peers"] if get_state(port, name) == READY), "")
             return {
-                name: {"state": get_state(port, name), "rtt_s": 0.07, "detail": "", "weight": int(name == first)}
+                name: DestinationStatus(
+                    state=get_state(port, name),
+                    rtt_s=0.07,
+                    detail="",
+                    weight=int(name == first),
+                    failure=self.failures.get(name, ""),
+                )
                 for name in port["peers"]
             }
 
@@ -61,6 +69,10 @@ class FakeProxies:
             "has_old_pods": False,
             "limits": config["limits"],
             "reached_limits": [],
+            "silent_pods": [],
+            "detours": [],
+            "name_failures": {},
+            "outcomes": {},
             "exports": {port["key"]: get_state(port, here) for port in config["exports"]},
             "imports": {port["key"]: describe(port) for port in config["imports"]},
         }

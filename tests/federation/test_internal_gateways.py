@@ -11,7 +11,7 @@ from fakes.federation import FakeFederation
 from fakes.kube import LoadBalancers
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.checks import check
-from meshkit.checks.catalog import ALL_CHECKS
+from meshkit.checks.catalog import FEDERATION_CHECKS
 from meshkit.errors import MeshkitError
 from meshkit.federation import runner
 from meshkit.federation.gitops import rendering
@@ -156,7 +156,7 @@ def test_check_fails_for_public_address(
     mesh: FakeFederation, ingress: list[Any], resolved: list[str], detail: str
 ) -> None:
     def run() -> tuple[str, str]:
-        (result,) = (r for r in check.run(observe(mesh.context()), ALL_CHECKS) if r.code == "gateway_public")
+        (result,) = (r for r in check.run(observe(mesh.context()), FEDERATION_CHECKS) if r.code == "gateway_public")
         return result.verdict, result.detail.rpartition("public address ")[2]
 
     mesh.clusters["eks"].put(get_service(mesh) | {"status": {"loadBalancer": {"ingress": ingress}}})

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from meshkit.ui.events import Event, list_events, parse_revision, parse_warning
-from meshkit.ui.overview import create_overview
 from meshkit.ui.history import DAY_S, History
+from meshkit.ui.overview import create_overview
 from meshkit.ui.world import Part, World
 from ui.worlds import NOW, create_windows, create_world
 

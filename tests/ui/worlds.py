@@ -13,6 +13,7 @@ from fakes.changes import denied
 from fakes.evidence import healthy
 from meshkit.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.consul.names import CA, SERVER_CERT, probe_service
+from meshkit.health.paths import AgentResults, evaluate_paths
 from meshkit.model.federation import (
     CertificateState,
     ConsulState,
@@ -32,9 +33,8 @@ from meshkit.trace.mesh.evidence import Instance, Upstream
 from meshkit.trace.result import Diagnosis
 from meshkit.ui.actions import Actions
 from meshkit.ui.events import Event
-from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
 from meshkit.ui.history import History
-from meshkit.health.paths import AgentResults, evaluate_paths
+from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
 from meshkit.ui.watch import Watcher
 from meshkit.ui.world import Part, World
 from report.probe_reports import create_report
@@ -204,7 +204,7 @@ def create_results(
             )
             rows.append(row)
     document = {"source": source, "now": now, "unhealthy": "", "columns": COLUMNS, "rows": rows}
-    return evaluate_paths(source, AgentResults.parse(document, now), {})
+    return evaluate_paths(source, AgentResults.parse(source, document, now), {})
 
 
 def create_history(source: str, names: Sequence[str], now: float) -> dict[str, History]:

@@ -51,25 +51,25 @@ GAUGES = {
 Point = tuple[str, Labels, float]
 
 
-def find_reason(view: View, status: ProxyStatus, port: Import) -> str:
-    """Return the code of the reason why callers can't use a port, or an empty string."""
+def find_reasons(view: View, status: ProxyStatus, port: Import) -> Iterator[str]:
+    """Yield the codes of the reasons why callers can't use a port, in the order of the path."""
     key = port["key"]
     if not view.has_entrance(port):
-        return "import_missing"
+        yield "import_missing"
     if key in status["name_failures"]:
-        return "import_unreachable"
+        yield "import_unreachable"
     if MEMORY in status["reached_limits"]:
-        return "proxies_memory_limit"
+        yield "proxies_memory_limit"
     if any(limit.startswith(f"to.{key}.") for limit in status["reached_limits"]):
-        return "proxies_connection_limit"
+        yield "proxies_connection_limit"
     destinations = list(status["imports"].get(key, {}).values())
     for each in [each for each in destinations if each["weight"]] or destinations:
         if each["state"] != READY:
-            return REASONS.get(each["state"], REASONS[UNREACHABLE])
-        if each["failure"]:
-            return "application_refuses" if each["failure"] == REFUSED else "application_unreachable"
-    outcomes = status["outcomes"].get(key)
-    return "requests_failing" if outcomes and is_failing(outcomes) else ""
+            yield REASONS.get(each["state"], REASONS[UNREACHABLE])
+        elif each["failure"]:
+            yield "application_refuses" if each["failure"] == REFUSED else "application_unreachable"
+    if (outcomes := status["outcomes"].get(key)) and is_failing(outcomes):
+        yield "requests_failing"
 
 
 def create_families(view: View, status: ProxyStatus | None, *, has_started: bool) -> Iterator[MetricFamily]:
@@ -91,7 +91,7 @@ def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iter
         ("target", f"{port['hostname']}:{port['port']}"),
         *([("member", member)] if member else []),
     )
-    reason = find_reason(view, status, port) if status else NO_ENVOY
+    reason = next(find_reasons(view, status, port), "") if status else NO_ENVOY
     yield "meshkit_exposure_up", labels, int(not reason)
     if reason:
         yield "meshkit_exposure_problem", (*labels, ("reason", reason)), 1

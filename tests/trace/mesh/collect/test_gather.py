@@ -25,9 +25,9 @@ from meshkit.backends.kube import KubeClient
 from meshkit.consul import names
 from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.errors import ForbiddenError, UnreachableError
+from meshkit.model.clocks import MAX_SKEW_S
 from meshkit.trace.evidence import DataSource
 from meshkit.trace.mesh import measurement_keys
-from meshkit.trace.mesh.causes import clocks
 from meshkit.trace.mesh.collect import gather, measure, proxies, servers
 from meshkit.trace.mesh.collect.gather import Trace
 from meshkit.trace.mesh.collect.measure import CLUSTER_NAME
@@ -297,8 +297,8 @@ def test_trace_reads_clocks_of_envoys(shop: Shop) -> None:
 
     assert seen.destination.sidecar
     assert seen.source.sidecar
-    assert abs((seen.destination.sidecar.skew_s or 0) - 4 * 86400) < clocks.MAX_SKEW_S
-    assert abs(seen.source.sidecar.skew_s or 0) < clocks.MAX_SKEW_S
+    assert abs((seen.destination.sidecar.skew_s or 0) - 4 * 86400) < MAX_SKEW_S
+    assert abs(seen.source.sidecar.skew_s or 0) < MAX_SKEW_S
 
 
 def test_clock_is_unknown_without_date_header(shop: Shop) -> None:

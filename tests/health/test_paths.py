@@ -1,4 +1,4 @@
-"""Test how ``meshkit ui`` evaluates an agent's last results."""
+"""Test how meshkit evaluates an agent's last results."""
 
 from __future__ import annotations
 
@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from meshkit.errors import UnreachableError
-from meshkit.probes.agent.recent import COLUMNS
-from meshkit.ui.history import History
 from meshkit.health.paths import AgentResults, Path, evaluate_paths
+from meshkit.probes.agent.recent import COLUMNS
 
 HEALTHY = {"at": 990.0, "sent": 60, "failed": 0, "failing": 0, "since": 0.0, "reason": "", "median_s": 0.07}
 
@@ -20,8 +19,8 @@ def evaluate(usual_s: float | None = None, **layers: dict[str, Any]) -> Path:
     for layer, changes in layers.items():
         values = {"to": "eks", "service": "mesh-probe-eks", "probe": layer, **HEALTHY, **changes}
         rows.append([values[name] for name in COLUMNS])
-    found = AgentResults.parse({"now": 1000.0, "unhealthy": "", "columns": COLUMNS, "rows": rows}, 1000.0)
-    return evaluate_paths("aks", found, {"eks": History((), usual_s)}).paths["eks"]
+    found = AgentResults.parse("aks", {"now": 1000.0, "unhealthy": "", "columns": COLUMNS, "rows": rows}, 1000.0)
+    return evaluate_paths("aks", found, {"eks": usual_s}).paths["eks"]
 
 
 def test_path_works() -> None:
