@@ -248,7 +248,9 @@ def evaluate_objective(report: ProbeReport, percent: float | None) -> ProbeRepor
         budget = slo.Budget(series, percent, slo.count_probes(summary), failed, gaps_s)
         observed = format_availability(budget) if budget.counted else "no samples"
         budgets.append(budget)
-        verdicts.append(Verdict(summary, f"availability>={percent:.10g}%", budget.is_met, observed))
+        verdicts.append(
+            Verdict(summary, f"availability>={percent:.10g}%", budget.is_met, observed, covers_failures=True)
+        )
     if not budgets and not report.missing:
         raise MeshkitError("--slo: found no results in this period", hint="use a longer --since, or create a schedule")
     return replace(report, budgets=tuple(budgets), verdicts=(*report.verdicts, *verdicts))

@@ -84,12 +84,12 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     typer.echo(table(columns, rows))
 
 
-def print_text(text: str) -> None:
+def print_text(text: str, *, newline: bool = True) -> None:
     """Print text on stdout, with colored marks at the start of lines if stdout is a terminal."""
     text = escape_controls(text)
     if sys.stdout.isatty() and not settings.no_color:
         text = MARK.sub(lambda found: found[1] + typer.style(found[2], fg=MARK_COLORS[found[2]]), text)
-    typer.echo(text, file=streams.unfiltered(sys.stdout))
+    typer.echo(text, file=streams.unfiltered(sys.stdout), nl=newline)
 
 
 def print_json(value: Any) -> None:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from meshkit.probes import expect
 from meshkit.probes.layers import NETWORK
 from meshkit.probes.probe import PEERS, Probe
 from meshkit.probes.probe_resources import ProbeResources
@@ -130,8 +131,13 @@ class Engine:
         if not dropped:
             sample = Sample(late_s=late_s, timeout_s=probe.timeout_s)
             steps = probe.target.observe(self._resources, sample)
-            self._resources.loop.spawn(steps, sample, now + probe.timeout_s, partial(self._sink, probe))
+            self._resources.loop.spawn(steps, sample, now + probe.timeout_s, partial(self._finish, probe))
         return due + probe.interval_s
+
+    def _finish(self, probe: Probe, sample: Sample) -> None:
+        if sample.answers and sample.ok:
+            expect.check_answers(sample, probe.expect)
+        self._sink(probe, sample)
 
 
 def _is_aimed_at_mesh(probe: Probe) -> bool:

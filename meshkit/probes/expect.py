@@ -4,10 +4,11 @@
     refused                      the target, a firewall or the mesh refused every probe
     loss < 0.1%                  share of samples that lost a packet or failed
     p99 < 120ms                  latency: p50, p90, p95, p99, mean, max or jitter
-    resolves to 10.0.0.1         the DNS answers include all of these addresses, separated by spaces
+    resolves to 10.0.0.1         every DNS answer includes all of these addresses, separated by spaces
     certificate > 33%            remaining share of the certificate's lifetime
 
-Commas join several expectations. An expectation fails if there is no data for it.
+Commas join several expectations. An expectation fails if there is no data for it. Only ``refused`` and ``loss``
+allow failures. All other expectations imply ``reachable``.
 """
 
 from __future__ import annotations
@@ -15,14 +16,24 @@ from __future__ import annotations
 import operator
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from meshkit.probes.reasons import OK, REFUSALS
+from meshkit.probes import dns_records
+from meshkit.probes.probe import Series
+from meshkit.probes.reasons import MISSING_RECORDS, OK, REFUSALS, WRONG_RECORDS, format_one_line
+from meshkit.probes.sample import Sample
 from meshkit.probes.summary import Summary
 
 REACHABLE = "reachable"
 REFUSED = "refused"
+RESOLVES = "resolves to"
+LOSS = "loss"
+CERTIFICATE = "certificate"
+JITTER = "jitter"
+HAS_RESULTS = "has results"
+"""What meshkit expects of each datacenter and CronJob. Users can't write it."""
+
 LATENCIES: dict[str, Callable[[Summary], float | None]] = {
     "p50": lambda s: s.latency.quantile(0.5),
     "p90": lambda s: s.latency.quantile(0.9),
@@ -30,7 +41,7 @@ LATENCIES: dict[str, Callable[[Summary], float | None]] = {
     "p99": lambda s: s.latency.quantile(0.99),
     "mean": lambda s: s.latency.mean,
     "max": lambda s: s.latency.most if s.latency.count else None,
-    "jitter": lambda s: s.jitter_s,
+    JITTER: lambda s: s.jitter_s,
 }
 UNITS = {"us": 1e-6, "ms": 1e-3, "s": 1.0}
 OPERATORS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -42,20 +53,41 @@ _RESOLVES = re.compile(r"resolves to (?P<answers>\S+(?: \S+)*)")
 
 @dataclass(frozen=True)
 class Condition:
-    """An expectation as text, and a function that returns whether a summary meets it and the observed value."""
+    """An expectation as text, and a function that returns whether a summary meets it and the observed value.
+
+    ``subject`` is the start of the text, such as ``p99``. A comparison has a ``limit`` in seconds or as a share.
+    """
 
     text: str
     evaluate: Callable[[Summary], tuple[bool, str]]
+    subject: str = ""
+    compare: Callable[[float, float], bool] = operator.lt
+    limit: float = 0.0
+
+    @property
+    def covers_failures(self) -> bool:
+        """Whether the expectation specifies which probes may fail."""
+        return self.subject in (REACHABLE, REFUSED, LOSS)
+
+    def accepts(self, value: float) -> bool:
+        """Return whether a value meets the comparison."""
+        return self.compare(value, self.limit)
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """Whether a series meets an expectation, and the observed value."""
+    """Whether a series meets an expectation, and the observed value.
+
+    ``covers_failures`` is whether the expectation specifies which probes may fail. ``is_implied`` marks a ``reachable``
+    that the user didn't write.
+    """
 
     summary: Summary
     condition: str
     is_met: bool
     observed: str
+    covers_failures: bool = False
+    is_implied: bool = False
 
 
 def parse(text: str) -> tuple[Condition, ...]:
@@ -68,29 +100,56 @@ def evaluate(summary: Summary, conditions: Sequence[Condition]) -> tuple[Verdict
     verdicts = []
     for condition in conditions:
         is_met, observed = condition.evaluate(summary) if summary.sent else (False, "no samples")
-        verdicts.append(Verdict(summary, condition.text, is_met, observed))
+        verdicts.append(Verdict(summary, condition.text, is_met, observed, condition.covers_failures))
     return tuple(verdicts)
+
+
+def add_implied(verdicts: Iterable[Verdict]) -> tuple[Verdict, ...]:
+    """Return the verdicts with an unmet ``reachable`` for each of their series whose failures no expectation covers."""
+    written = [verdict for verdict in verdicts if not verdict.is_implied]
+    covered = {verdict.summary.series for verdict in written if verdict.covers_failures}
+    implied: dict[Series, Verdict] = {}
+    for verdict in written:
+        summary = verdict.summary
+        if summary.failed and summary.series not in covered:
+            implied[summary.series] = imply_reachable(summary)
+    return *written, *implied.values()
+
+
+def imply_reachable(summary: Summary) -> Verdict:
+    """Return the verdict for failures that no expectation allows."""
+    return Verdict(summary, REACHABLE, is_met=False, observed=_failures(summary), is_implied=True)
+
+
+def check_answers(sample: Sample, texts: Iterable[str]) -> None:
+    """Mark a successful DNS probe as failed if its answer lacks a record that the expectations name."""
+    parts = (part.strip() for text in texts for part in text.split(","))
+    wanted = [record for part in parts if (match := _RESOLVES.fullmatch(part)) for record in match["answers"].split()]
+    answers = sample.answers or ()
+    if wanted and not dns_records.normalize(wanted) <= dns_records.normalize(answers):
+        sample.reason = WRONG_RECORDS
+        sample.detail = format_one_line(f"{RESOLVES} {' '.join(answers)}")
 
 
 def _condition(text: str) -> Condition:
     if text == REACHABLE:
-        return Condition(text, _reachable)
+        return Condition(text, _reachable, REACHABLE)
     if text == REFUSED:
-        return Condition(text, _refused)
+        return Condition(text, _refused, REFUSED)
     if match := _RESOLVES.fullmatch(text):
-        return Condition(text, _resolves(frozenset(match["answers"].split())))
+        return Condition(text, _resolves(dns_records.normalize(match["answers"].split())), RESOLVES)
     match = _COMPARISON.fullmatch(text)
     if match is None:
         raise ValueError(f"{text!r} is not an expectation; examples: reachable, refused, p99<120ms, loss<0.1%")
-    return Condition(text, _comparison(match))
+    return _comparison(match)
 
 
-def _comparison(match: re.Match[str]) -> Callable[[Summary], tuple[bool, str]]:
+def _comparison(match: re.Match[str]) -> Condition:
     name = match["name"]
     unit = match["unit"]
     limit = float(match["limit"])
     compare = OPERATORS[match["operator"]]
-    shares = {"loss": _loss, "certificate": _certificate}
+    shares = {LOSS: _loss, CERTIFICATE: _certificate}
     if name not in shares and name not in LATENCIES:
         raise ValueError(f"unknown measurement {name}, expected one of {', '.join((*LATENCIES, *shares))}")
     if (name in shares) != (unit == "%"):
@@ -102,7 +161,7 @@ def _comparison(match: re.Match[str]) -> Callable[[Summary], tuple[bool, str]]:
         value, text = shares[name](summary) if name in shares else _latency(LATENCIES[name](summary))
         return value is not None and compare(value, limit), text
 
-    return evaluate
+    return Condition(match[0], evaluate, name, compare, limit)
 
 
 def _reachable(summary: Summary) -> tuple[bool, str]:
@@ -119,9 +178,12 @@ def _refused(summary: Summary) -> tuple[bool, str]:
 
 def _resolves(wanted: frozenset[str]) -> Callable[[Summary], tuple[bool, str]]:
     def evaluate(summary: Summary) -> tuple[bool, str]:
-        if not summary.answers:
+        if not summary.answers or MISSING_RECORDS & summary.reasons.keys():
             return False, _failures(summary) or "no answers"
-        return wanted <= frozenset(summary.answers), f"resolves to {' '.join(summary.answers)}"
+        lacking = wanted - summary.constant_answers
+        if lacking and wanted <= dns_records.normalize(summary.answers):
+            return False, f"an earlier answer lacks {' '.join(sorted(lacking))}"
+        return not lacking, f"{RESOLVES} {' '.join(summary.answers)}"
 
     return evaluate
 

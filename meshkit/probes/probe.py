@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields
 from typing import Any, ClassVar, Protocol
 
@@ -60,7 +60,7 @@ class Series:
 
 @dataclass(frozen=True)
 class Probe:
-    """A target with a schedule. Without ``expect``, the probe must be ``reachable``."""
+    """A target with a schedule and expectations."""
 
     id: str
     series: Series
@@ -81,6 +81,15 @@ class Probe:
             "timeout_s": self.timeout_s,
             "expect": list(self.expect),
         }
+
+
+def group_expectations(probes: Iterable[Probe]) -> dict[Series, tuple[str, ...]]:
+    """Return the expectations of each series. Several entries can probe the same layer, and so share a series."""
+    found: dict[Series, tuple[str, ...]] = {}
+    for probe in probes:
+        texts = (part.strip() for text in probe.expect for part in text.split(","))
+        found[probe.series] = tuple(dict.fromkeys((*found.get(probe.series, ()), *texts)))
+    return found
 
 
 def parse_probe(data: Mapping[str, Any]) -> Probe:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Literal
 
-from meshkit.probes.expect import REFUSED, Verdict
+from meshkit.probes.expect import REFUSED, Verdict, add_implied, imply_reachable
 from meshkit.probes.layers import Link, links, order
 from meshkit.probes.probe import Series
 from meshkit.probes.slo import Budget
@@ -55,6 +55,10 @@ class ProbeReport:
     intervals: Mapping[Series, float] = field(default_factory=dict)
     """Seconds between two probes or CronJobs of each scheduled series."""
     budgets: tuple[Budget, ...] = ()
+
+    def __post_init__(self) -> None:
+        # Expectations are added in several steps, and a later one can allow the failures.
+        object.__setattr__(self, "verdicts", add_implied(self.verdicts))
 
     @property
     def title(self) -> str:
@@ -109,10 +113,23 @@ class ProbeReport:
         judged = {verdict.summary.series for verdict in self.verdicts}
         return tuple(series for series, summary in self.summaries.items() if summary.is_down and series not in judged)
 
+    @cached_property
+    def unmet(self) -> tuple[Verdict, ...]:
+        """All reasons why the probes didn't succeed, except missing datacenters. All formats show these."""
+        silent = (imply_reachable(self.summaries[series]) for series in self.silent)
+        return *(verdict for verdict in self.verdicts if not verdict.is_met), *silent
+
+    @cached_property
+    def allowed(self) -> frozenset[Series]:
+        """Series whose failures are allowed by their expectations."""
+        covering = [verdict for verdict in self.verdicts if verdict.covers_failures]
+        exceeded = {verdict.summary.series for verdict in covering if not verdict.is_met}
+        return frozenset(verdict.summary.series for verdict in covering) - exceeded
+
     @property
     def succeeded(self) -> bool:
         """Whether the probes succeeded.
 
         That means that all expectations are met, all datacenters have results and no series is ``silent``.
         """
-        return all(verdict.is_met for verdict in self.verdicts) and not self.missing and not self.silent
+        return not self.unmet and not self.missing

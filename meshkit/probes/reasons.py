@@ -11,6 +11,7 @@ import sys
 from meshkit.redaction.messages import redact, shorten
 
 OK = "ok"
+WRONG_RECORDS = "dns_answer"
 SPARED = "spared"
 """Ends a probe without a sample, because another connection could get the prober's address blocked."""
 
@@ -42,7 +43,7 @@ REASONS = {
     "dns_refused": "the DNS server refused the query",
     "dns_failed": "name resolution failed",
     "dns_garbage": "the DNS server did not return a valid answer to the query",
-    "dns_answer": "the DNS answer is not the expected one",
+    WRONG_RECORDS: "the DNS answer is not the expected one",
     "tls_expired": "the certificate has expired",
     "tls_not_yet_valid": "the certificate is not valid yet",
     "tls_untrusted": "the certificate is not trusted",
@@ -91,7 +92,10 @@ WRONG_ANSWERS = frozenset(
 INCOMPLETE_ANSWERS = frozenset({"closed", "timeout_write", "timeout_processing", "timeout_transfer", "timeout_setup"})
 """Reasons that prove that the target, or a proxy in front of it, accepts connections."""
 
-WRONG_DNS_ANSWERS = frozenset({"name_not_found", "name_no_data", "dns_refused", "dns_failed", "dns_garbage"})
+MISSING_RECORDS = frozenset({"name_not_found", "name_no_data", WRONG_RECORDS})
+"""Reasons that prove that a name doesn't resolve to the expected records."""
+
+WRONG_DNS_ANSWERS = MISSING_RECORDS | {"dns_refused", "dns_failed", "dns_garbage"}
 """Wrong answers to DNS probes. In other probes, these reasons mean that the target's address is unknown."""
 
 _ERRNO = {

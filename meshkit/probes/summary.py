@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
 
+from meshkit.probes import dns_records
 from meshkit.probes.probe import Series
 from meshkit.probes.reasons import OK
 from meshkit.probes.sample import Clock, Sample
@@ -21,7 +22,8 @@ class Summary:
 
     ``rtt`` is the round-trip time and ``total`` the sum of all phases. ``phases`` maps names to (sum,
     count). ``resent`` counts samples that succeeded after TCP sent a packet again. ``certificate`` is the validity
-    of the first certificate in the chain to expire. ``fault`` is the last error message.
+    of the first certificate in the chain to expire. ``fault`` is the last error message, and ``answers`` is the last
+    answer.
     """
 
     series: Series
@@ -42,13 +44,18 @@ class Summary:
     answers: tuple[str, ...] = ()
     fault: str = ""
     last_latency_s: float | None = field(default=None, repr=False, compare=False)
+    shared_answers: frozenset[str] | None = field(default=None, repr=False, compare=False)
+    """The records that all answers contain, or None if the answers are equal. JSON doesn't contain them."""
 
     def add(self, sample: Sample) -> None:
         """Add a sample of this series."""
         self.reasons[sample.reason] = self.reasons.get(sample.reason, 0) + 1
         self.late += sample.late_s > LATE_S
         self.latest_s = max(self.latest_s, sample.late_s)
-        self.certificate = sample.certificate or self.certificate
+        if sample.ok or sample.certificate:
+            self.certificate = sample.certificate
+        if self.answers and sample.answers and self.answers != sample.answers:
+            self.shared_answers = self.constant_answers & dns_records.normalize(sample.answers)
         if sample.ok or sample.answers is not None:  # failed traces have answers too
             self.answers = sample.answers or ()
         if not sample.ok:
@@ -78,7 +85,14 @@ class Summary:
         """Add another summary of the same series."""
         end = max(self.begin + self.width_s, other.begin + other.width_s)
         newer = self if self.begin > other.begin else other
-        self.certificate = newer.certificate or self.certificate or other.certificate
+        if OK in newer.reasons or newer.certificate:
+            self.certificate = newer.certificate
+        else:
+            self.certificate = self.certificate or other.certificate
+        if not self.answers:
+            self.shared_answers = other.shared_answers
+        elif other.answers and (other.answers != self.answers or other.shared_answers is not None):
+            self.shared_answers = self.constant_answers & other.constant_answers
         self.answers = newer.answers or self.answers or other.answers
         self.fault = newer.fault or self.fault or other.fault
         self.rtt_source = newer.rtt_source or self.rtt_source or other.rtt_source
@@ -117,6 +131,11 @@ class Summary:
     def main_reason(self) -> str:
         """The most frequent reason for failures, or an empty string."""
         return max(((number, reason) for reason, number in self.reasons.items() if reason != OK), default=(0, ""))[1]
+
+    @property
+    def constant_answers(self) -> frozenset[str]:
+        """The normalized DNS records that every answer contains."""
+        return dns_records.normalize(self.answers) if self.shared_answers is None else self.shared_answers
 
     @property
     def loss(self) -> float | None:

@@ -98,6 +98,19 @@ def test_output_file_replaces_stdout(tmp_path: Path, capsys: pytest.CaptureFixtu
     assert (printed.out, printed.err) == ("", f"wrote {file}\n")
 
 
+def test_csv_on_stdout_equals_file(tmp_path: Path, capsysbinary: pytest.CaptureFixture[bytes]) -> None:
+    output.show(outcome(), "csv", tmp_path / "probes.csv")
+    output.show(outcome(), "csv", None)
+    assert capsysbinary.readouterr().out == (tmp_path / "probes.csv").read_bytes()
+
+
+def test_later_expectation_allows_failures() -> None:
+    report = probe_runs.evaluate(outcome(), expect.parse("p50<1s"))
+    assert [(each.condition, each.is_met) for each in report.verdicts] == [("p50<1s", True), ("reachable", False)]
+    assert probe_runs.evaluate(report, expect.parse("loss<50%")).succeeded
+    assert probe_runs.evaluate_objective(report, 80.0).succeeded
+
+
 def test_csv_file_has_crlf_line_ends(tmp_path: Path) -> None:
     """Check that newlines are not converted twice (RFC 4180)."""
     file = tmp_path / "probes.csv"
@@ -148,7 +161,7 @@ def test_consequences_of_broken_layer_are_not_listed() -> None:
     other = Summary(Series("aks", "eks", "shop", "tcp"), 1_790_000_000.0, 1.0)
     other.add(Sample("refused", "nobody listens"))
     cut = ProbeReport("mesh", 1_790_000_000.0, 1_790_000_001.0, (*windows, other))
-    assert [line for line in remarks(cut) if line.startswith("!")] == [
-        "! aks to eks/mesh-probe-eks: network: 1 of 1 timeout_connect: no answer",
-        "! aks to eks/shop: tcp: 1 of 1 refused: nobody listens",
+    assert [line for line in remarks(cut) if line.startswith("✘")] == [
+        "✘ aks to eks/mesh-probe-eks: network: 1 of 1 timeout_connect: no answer",
+        "✘ aks to eks/shop: tcp: 1 of 1 refused: nobody listens",
     ]

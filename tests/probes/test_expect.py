@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from meshkit.probes.expect import LATENCIES, evaluate, parse
 from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
+from meshkit.probes.summary import Summary, merge_summaries
 
 DAY = 86400.0
 
@@ -72,6 +72,23 @@ NOW = time.time()
         pytest.param(
             "resolves to 10.0.0.1", seen(failed("name_not_found")), False, "name_not_found", id="no such name"
         ),
+        pytest.param("resolves to 2001:DB8:0:0:0:0:0:A", seen(ok(answers=("2001:db8::a",))), True, "", id="IPv6"),
+        pytest.param("resolves to Shop.example", seen(ok(answers=("shop.example.",))), True, "", id="a name"),
+        pytest.param('resolves to "A"', seen(ok(answers=('"a"',))), False, "", id="text in another case"),
+        pytest.param(
+            "resolves to 10.0.0.1",
+            seen(failed("name_not_found"), ok(answers=("10.0.0.1",))),
+            False,
+            "name_not_found 1 of 2",
+            id="not always found",
+        ),
+        pytest.param(
+            "resolves to 10.0.0.1",
+            seen(ok(answers=("10.0.0.9",)), ok(answers=("10.0.0.1",))),
+            False,
+            "an earlier answer lacks 10.0.0.1",
+            id="only the last answer is right",
+        ),
         pytest.param("resolves to 10.0.0.1", seen(ok()), False, "no answers", id="not a question of names"),
         pytest.param(
             "certificate > 33%",
@@ -104,6 +121,21 @@ def test_verdict_has_result_and_observed_value(
     (verdict,) = evaluate(summary, parse(text))
     assert (verdict.is_met, verdict.condition) == (holds, text)
     assert said in verdict.observed
+
+
+@given(st.lists(st.sampled_from([("a",), ("a", "b"), ("b",)]), min_size=1, max_size=5))
+def test_every_stored_window_must_resolve(answers: list[tuple[str, ...]]) -> None:
+    windows = [Summary.from_json(seen(ok(answers=each)).as_json()) for each in answers]
+    (merged,) = merge_summaries(windows).values()
+    (verdict,) = evaluate(merged, parse("resolves to a"))
+    assert verdict.is_met == all("a" in each for each in answers)
+
+
+def test_certificate_ends_with_success_without_one() -> None:
+    secure = seen(ok(certificate=(NOW - DAY, NOW + DAY)))
+    for later, is_met in ((ok(), False), (failed("refused"), True)):
+        (merged,) = merge_summaries([secure, seen(later)]).values()
+        assert evaluate(merged, parse("certificate > 33%"))[0].is_met == is_met
 
 
 def test_commas_join_expectations() -> None:

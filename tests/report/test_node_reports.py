@@ -68,6 +68,27 @@ def test_expectations_decide_instead_of_faults(by):
     assert create_report([measure(0.2)], by, ["loss<50%"]).succeeded
 
 
+@pytest.mark.parametrize("by", ["node", "zone"])
+@pytest.mark.parametrize(
+    ("loss", "conditions", "succeeded"),
+    [
+        (0.0, [], True),
+        (0.0, ["p50<1us"], False),
+        (0.2, [], False),
+        (0.2, ["p50<10s"], False),
+        (0.2, ["loss<0.1%"], False),
+        (0.2, ["p50<10s, loss<50%"], True),
+    ],
+)
+def test_formats_agree(by, loss, conditions, succeeded):
+    outcome = create_report([measure(loss)], by, conditions)
+    assert outcome.succeeded == report.as_json(outcome)["succeeded"] == succeeded
+    assert ("✘" not in report.as_text(outcome)) == succeeded
+    assert ("✘" not in as_html(outcome).partition("<body")[2]) == succeeded
+    assert ("<failure" not in report.as_junit(outcome)) == succeeded
+    assert all(not row["unmet"] for row in csv.DictReader(report.as_csv(outcome).splitlines())) == succeeded
+
+
 def test_peers_of_a_broken_node_meet_expectations():
     lines = list(report.describe_unmet(create_report([measure(1.0)], "node", ["loss<10%"])))
     assert [line.split()[:3] for line in lines] == [["aks:", "aks-2", "to"]] * 4

@@ -152,7 +152,7 @@ def test_json_keys() -> None:
 def test_junit_is_well_formed(text: str) -> None:
     root = ET.fromstring(probes.as_junit(report_with_text(text)).encode())  # noqa: S314 - our own output
     assert [(suite.get("tests"), suite.get("failures"), suite.get("errors")) for suite in root] == [
-        ("1", "1", "0"),
+        ("2", "2", "0"),
         ("1", "0", "1"),
     ]
 
@@ -160,11 +160,11 @@ def test_junit_is_well_formed(text: str) -> None:
 @given(st.text(alphabet=st.one_of(st.sampled_from('=+-@\t\r\n",; \uff1d'), st.characters()), min_size=1))
 def test_csv_has_no_formulas(text: str) -> None:
     written = probes.as_csv(report_with_text(text))
-    heading, row = csv.reader(io.StringIO(written, newline=""), strict=True)
+    heading, *rows = csv.reader(io.StringIO(written, newline=""), strict=True)
     assert tuple(heading) == COLUMNS
-    assert len(row) == len(COLUMNS)
-    assert not any(cell.startswith(FORMULA) for cell in row)
-    assert written.count("\n") == written.count("\r\n") == 2
+    assert [len(row) for row in rows] == [len(COLUMNS)] * 2  # the series, and the missing datacenter
+    assert not any(cell.startswith(FORMULA) for row in rows for cell in row)
+    assert written.count("\n") == written.count("\r\n") == 3
 
 
 @given(st.text())

@@ -44,7 +44,7 @@ def show(outcome: ProbeReport, form: Form, file: Path | None, *, matrix: bool = 
 def write(text: str, file: Path | None) -> None:
     """Write a report to a file (default: stdout)."""
     if file is None:
-        console.print_text(text.removesuffix("\n"))
+        console.print_text(text, newline=not text.endswith("\n"))
     else:
         try:
             file.write_text(text, encoding="utf-8", newline="")
@@ -95,7 +95,7 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
 
 
 def _print_problems(outcome: ProbeReport) -> None:
-    """Print unmet expectations and outages on stderr."""
+    """Print the reasons for the exit code on stderr."""
     from meshkit.report import probes as report
 
     for line in report.remarks(outcome):

@@ -27,8 +27,11 @@ def run(
     With --by, every node sends the probes, and the output names the culprit, as for meshkit probe matrix. The source
     can then be a node or a zone, such as aks/aks-2.
 
-    The exit code is 1 if an expectation isn't met. Without expectations, it is 1 if all probes of a kind fail. It is 3
-    if a datacenter is unreachable. Ctrl-C prints the results so far, and exits with code 130.
+    The exit code is 1 if an expectation isn't met, or if a probe fails and neither loss nor refused allows that.
+    Without expectations, it is 1 if all probes of a kind fail. It is 3 if a datacenter is unreachable. Ctrl-C prints
+    the results so far, and exits with code 130.
+
+    To check only the dates of a certificate, allow all failures with loss<=100%.
 
     \b
     Examples:
@@ -40,6 +43,7 @@ def run(
       meshkit probe run aks db.internal.example:5432 --by node
       meshkit probe run aks postgres://app@db.internal.example/shop
       meshkit probe run local https://shop.example/health --expect 'certificate > 33%'
+      meshkit probe run local https://shop.example --expect 'certificate > 33%, loss<=100%'
       meshkit probe run --from aks --mechanism dns --target name=backend.service.consul --target type=SRV
       meshkit probe run aks 10.1.2.3 --mechanism path
     """

@@ -25,7 +25,7 @@ from meshkit.probes.agent import history
 from meshkit.probes.agent.chunks import read_results
 from meshkit.probes.control import probe_agent, regions, runs, schedules, sources
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBES_OBJECTS
-from meshkit.probes.probe import Series
+from meshkit.probes.probe import Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
 
@@ -80,7 +80,7 @@ def _read_cluster(session: AnySession, cluster: Cluster, since: float) -> _Clust
     except MeshkitError as error:
         part.notes.append(f"{cluster.name}: results are not compared with the schedule's expectations: {error.text}")
     else:
-        part.expected = {probe.series: probe.expect for probe in (found.probes if found else ())}
+        part.expected = group_expectations(found.probes if found else ())
         part.intervals = found.intervals if found else {}
     return part
 

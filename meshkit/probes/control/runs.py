@@ -21,7 +21,7 @@ from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.session import AnySession
 from meshkit.probes import expect, target_status
 from meshkit.probes.control import local_limits, sources
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe, Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
 from meshkit.probes.summary import Summary, merge_summaries
@@ -207,7 +207,7 @@ def report_interruption(create: Callable[[Sequence[Summary], Mapping[str, str]],
 
 def get_expectations(plan: ProbePlan) -> dict[Series, tuple[str, ...]]:
     """Return the expected results of each series."""
-    return {probe.series: probe.expect for probes in plan.probes.values() for probe in probes}
+    return group_expectations(probe for probes in plan.probes.values() for probe in probes)
 
 
 def create_report(  # noqa: PLR0913 - the parts of a report

@@ -27,7 +27,10 @@ class NodeVerdict:
 
 @dataclass(frozen=True)
 class NodeRow:
-    """The figures of the probes from the node or zone ``name`` to a target."""
+    """The figures of the probes from the node or zone ``name`` to a target.
+
+    ``covers_failures`` is whether an expectation specifies which of these probes may fail.
+    """
 
     cluster: str
     name: str
@@ -38,6 +41,7 @@ class NodeRow:
     median_s: float | None
     p99_s: float | None
     verdicts: tuple[NodeVerdict, ...] = ()
+    covers_failures: bool = False
 
 
 @dataclass(frozen=True)
@@ -67,7 +71,7 @@ class NodeReport:
 
     @property
     def has_failures(self) -> bool:
-        """Whether an expectation isn't met, or a target without expectations has a fault."""
+        """Whether an expectation isn't met, or there is a fault that no expectation covers."""
         is_met = all(verdict.is_met for row in self.rows for verdict in row.verdicts)
         return not is_met or bool(self.list_unexpected_faults())
 
@@ -77,14 +81,40 @@ class NodeReport:
         return self.is_complete and not self.has_failures
 
     def list_unexpected_faults(self) -> list[Fault]:
-        """Return the faults at targets without expectations. At other targets, the expectations decide."""
-        judged = {(row.cluster, row.target) for row in self.rows if row.verdicts}
-        judged |= {(cluster, PEERS) for cluster, target in judged if target.startswith(f"{ZONE} ")}
-        return [
-            fault
-            for fault in self.faults
-            if any((fault.cluster, target) not in judged for target in ((PEERS,) if fault.peers else fault.targets))
-        ]
+        """Return the faults at targets where no expectation specifies which probes may fail."""
+        covered = {_get_target(row) for row in self.rows if row.covers_failures}
+        return [fault for fault in self.faults if not _list_targets(fault) <= covered]
+
+    def list_allowed_faults(self) -> list[Fault]:
+        """Return the faults at targets where the expectations allow the failures, and are all met."""
+        allowed = {_get_target(row) for row in self.rows if row.covers_failures}
+        allowed -= {_get_target(row) for row in self.rows if not all(verdict.is_met for verdict in row.verdicts)}
+        return [fault for fault in self.faults if _list_targets(fault) <= allowed]
+
+    def list_unmet(self, row: NodeRow) -> list[str]:
+        """Return the expectations that a row misses. A row that is part of an unexpected fault misses ``reachable``."""
+        unmet = [verdict.condition for verdict in row.verdicts if not verdict.is_met]
+        if row.loss and not row.covers_failures:
+            for fault in self.faults:
+                if _get_target(row) in _list_targets(fault) and row.name in self._list_row_names(fault):
+                    return [*unmet, expect.REACHABLE]
+        return unmet
+
+    def _list_row_names(self, fault: Fault) -> set[str]:
+        """Return the nodes or the zones whose rows can contain a fault's probes."""
+        names = {*fault.nodes, *fault.peers}
+        if self.by == NODE:
+            return names
+        is_incoming = PEERS in fault.targets  # the zones of the senders count these probes
+        return {node.zone or NO_ZONE for node in self.nodes[fault.cluster] if is_incoming or node.name in names}
+
+
+def _get_target(row: NodeRow) -> tuple[str, str]:
+    return row.cluster, PEERS if row.target.startswith(f"{ZONE} ") else row.target
+
+
+def _list_targets(fault: Fault) -> set[tuple[str, str]]:
+    return {(fault.cluster, target) for target in ((PEERS,) if fault.peers else fault.targets)}
 
 
 def create_report(results: Sequence[NodeResults], by: str = NODE, conditions: Sequence[str] = ()) -> NodeReport:
@@ -118,6 +148,7 @@ def list_rows(results: NodeResults, faults: Sequence[Fault], conditions: Sequenc
             median_s=merged.median_s,
             p99_s=merged.latency.quantile(0.99),
             verdicts=tuple(NodeVerdict(each.condition, each.is_met, each.observed) for each in verdicts),
+            covers_failures=any(each.covers_failures for each in verdicts),
         )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
+from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
 from meshkit.probes.nodes.node_report import NO_ZONE, NodeReport, NodeRow
 from meshkit.probes.nodes.suspects import TOLERATED_LOSS
@@ -47,7 +48,7 @@ def create_cluster(report: NodeReport, cluster: str, notice: Content = None) -> 
 def _list_faults(report: NodeReport, cluster: str) -> Markup:
     """Return a cluster's faults, and its untested nodes."""
     items = [
-        finding("!" if fault.causes else "✘", fault.culprit, fault.text, details="; ".join(fault.remarks))
+        finding(_get_sign(report, fault), fault.culprit, fault.text, details="; ".join(fault.remarks))
         for fault in report.faults
         if fault.cluster == cluster
     ]
@@ -94,10 +95,14 @@ def _get_marks(report: NodeReport, cluster: str, *, is_probed: bool) -> dict[str
     """Return the sign of each node."""
     usual = "✔" if is_probed else "~"
     marks = {n.name: "?" if n.untested in LOST else "~" if n.untested else usual for n in report.nodes[cluster]}
-    for fault in sorted(report.faults, key=lambda fault: not fault.causes):
+    for fault in sorted(report.faults, key=lambda fault: _get_sign(report, fault) == "✘"):
         if fault.cluster == cluster:
-            marks |= dict.fromkeys((*fault.nodes, *fault.peers), "!" if fault.causes else "✘")
+            marks |= dict.fromkeys((*fault.nodes, *fault.peers), _get_sign(report, fault))
     return marks
+
+
+def _get_sign(report: NodeReport, fault: Fault) -> str:
+    return "!" if fault.causes or fault in report.list_allowed_faults() else "✘"
 
 
 def _mark(mark: str, name: str) -> Content:

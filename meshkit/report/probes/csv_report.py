@@ -1,11 +1,18 @@
-"""Convert probe reports to CSV (RFC 4180), with a row for each series and window."""
+"""Convert probe reports to CSV (RFC 4180), with a row for each series and window.
+
+The column ``unmet`` lists what the row's series misses over all windows. It is empty in all rows if the run succeeded.
+"""
 
 from __future__ import annotations
 
 import csv
 import io
+from collections import defaultdict
+from collections.abc import Sequence
 
+from meshkit.probes.expect import HAS_RESULTS
 from meshkit.probes.layers import order
+from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.summary import Summary
@@ -15,7 +22,7 @@ COLUMNS = (
     *("began", "width_s", "from", "to", "service", "probe", "agent_unhealthy"),
     *("sent", "failed", "resent", "loss", "loss_low", "loss_high"),
     *("p50_s", "p90_s", "p99_s", "jitter_s", "latency_of", "rtt_source", "rtt_error_s"),
-    *("late", "skipped", "reason", "fault"),
+    *("late", "skipped", "reason", "fault", "unmet"),
 )
 FORMULA = ("=", "+", "-", "@", "\uff1d", "\uff0b", "\uff0d", "\uff20")
 """First characters of texts that spreadsheets treat as formulas, see
@@ -27,12 +34,20 @@ def as_csv(report: ProbeReport) -> str:
     text = io.StringIO(newline="")
     writer = csv.writer(text, lineterminator="\r\n")
     writer.writerow(COLUMNS)
-    for window in sorted(report.windows, key=lambda window: (order(window.series), window.begin)):
-        writer.writerow(_row(window, unhealthy=window.series.source in report.unhealthy))
+    unmet: dict[Series, list[str]] = defaultdict(list)
+    for verdict in report.unmet:
+        unmet[verdict.summary.series].append(verdict.condition)
+    windows = [*report.windows, *(Summary(series, report.began, 0.0) for series in unmet.keys() - report.summaries)]
+    for datacenter, why in report.missing.items():
+        series = Series(datacenter, "", "", "")
+        windows.append(Summary(series, report.began, 0.0, fault=why))
+        unmet[series].append(HAS_RESULTS)
+    for window in sorted(windows, key=lambda window: (order(window.series), window.begin)):
+        writer.writerow(_row(window, unmet[window.series], unhealthy=window.series.source in report.unhealthy))
     return text.getvalue()
 
 
-def _row(window: Summary, *, unhealthy: bool) -> tuple[str, ...]:
+def _row(window: Summary, unmet: Sequence[str], *, unhealthy: bool) -> tuple[str, ...]:
     series = window.series
     latency = window.latency
     low, high = window.loss_interval if window.sent else (None, None)
@@ -51,6 +66,7 @@ def _row(window: Summary, *, unhealthy: bool) -> tuple[str, ...]:
         *map(str, (window.late, window.skipped)),
         format_text(window.main_reason),
         format_text(window.fault),
+        format_text(", ".join(unmet)),
     )
 
 

@@ -1,9 +1,13 @@
-"""Convert probe reports to JUnit. Expectations are test cases, and datacenters without results are errors."""
+"""Convert probe reports to JUnit.
+
+Expectations and series without expectations are test cases. Datacenters without results are errors.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from meshkit.probes.expect import REACHABLE, Verdict
 from meshkit.probes.layers import order
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
@@ -17,10 +21,20 @@ def as_junit(report: ProbeReport) -> str:
 
 
 def _cases(report: ProbeReport) -> Iterator[Case]:
-    for verdict in sorted(report.verdicts, key=lambda verdict: order(verdict.summary.series)):
+    for verdict in sorted(_list_verdicts(report), key=lambda verdict: order(verdict.summary.series)):
         series = verdict.summary.series
         names = f"{series.source} to {series.destination}", str(series), verdict.condition
         meaning = REASONS.get(verdict.summary.main_reason, "")
         yield Case(*names) if verdict.is_met else Case(*names, "failure", verdict.observed, meaning)
     for datacenter, why in sorted(report.missing.items()):
         yield Case("datacenters", "datacenters", f"{datacenter} has results", "error", why)
+
+
+def _list_verdicts(report: ProbeReport) -> Iterator[Verdict]:
+    """Yield the report's verdicts, and one for each series without expectations."""
+    yield from report.verdicts
+    with_verdicts = {verdict.summary.series for verdict in report.verdicts}
+    unmet = {verdict.summary.series: verdict for verdict in report.unmet}
+    for series, summary in report.summaries.items():
+        if series not in with_verdicts:
+            yield unmet.get(series) or Verdict(summary, REACHABLE, is_met=True, observed=REACHABLE)

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
+from meshkit.probes.expect import HAS_RESULTS
 from meshkit.probes.nodes import groups
 from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
@@ -21,7 +22,7 @@ from meshkit.report.probes.csv_report import format_number, format_text
 
 SHOWN_ROWS = 12
 SHOWN_TARGETS = 8
-CSV_COLUMNS = ("cluster", "name", "target", "sent", "failed", "loss", "p50_s", "p99_s")
+CSV_COLUMNS = ("cluster", "name", "target", "sent", "failed", "loss", "p50_s", "p99_s", "unmet")
 
 Grid = tuple[list[str], dict[str, dict[str, NodeRow]]]
 """The targets of a cluster, and the rows of each node or zone by target."""
@@ -35,8 +36,9 @@ def as_text(report: NodeReport, *, details: bool = False) -> str:
 
 def list_remarks(report: NodeReport) -> Iterator[str]:
     """Yield the lines for faults, unmet expectations, untested nodes and notes, each with a sign."""
+    allowed = report.list_allowed_faults()
     for fault in report.faults:
-        yield f"{'!' if fault.causes else '✘'} {fault.cluster}: {fault.text}"
+        yield f"{'!' if fault.causes or fault in allowed else '✘'} {fault.cluster}: {fault.text}"
         yield from (f"  {line}" for line in fault.remarks)
     yield from (f"✘ {line}" for line in describe_unmet(report))
     yield from (f"✘ {name}: no results: {why}" for name, why in sorted(report.missing.items()))
@@ -48,7 +50,7 @@ def list_remarks(report: NodeReport) -> Iterator[str]:
             yield f"✔ {cluster}: found no fault on {describe_nodes(tested)}"
         yield from (f"{mark} {cluster}: {text}" for mark, text in describe_untested(nodes))
     verdicts = [verdict for row in report.rows for verdict in row.verdicts]
-    if verdicts and all(verdict.is_met for verdict in verdicts):
+    if verdicts and not report.has_failures:
         yield f"✔ all {report.by}s meet {', '.join(dict.fromkeys(verdict.condition for verdict in verdicts))}"
     yield from (f"~ {note}" for note in report.notes)
 
@@ -189,11 +191,22 @@ def _list_cases(report: NodeReport) -> Iterator[Case]:
 
 
 def as_csv(report: NodeReport) -> str:
-    """Return one line for each node or zone and each target."""
+    """Return one line for each node or zone and each target, and for each cluster and node without results."""
     text = io.StringIO()
     writer = csv.writer(text)
     writer.writerow(CSV_COLUMNS)
     for row in report.rows:
         names = map(format_text, (row.cluster, row.name, row.target))
-        writer.writerow((*names, row.sent, row.failed, *map(format_number, (row.loss, row.median_s, row.p99_s))))
+        figures = map(format_number, (row.loss, row.median_s, row.p99_s))
+        writer.writerow((*names, row.sent, row.failed, *figures, format_text(", ".join(report.list_unmet(row)))))
+    for cluster, node in _list_missing(report):
+        writer.writerow((format_text(cluster), format_text(node), "", 0, 0, "", "", "", HAS_RESULTS))
     return text.getvalue()
+
+
+def _list_missing(report: NodeReport) -> Iterator[tuple[str, str]]:
+    """Yield the cluster and the name of each node that makes the results incomplete. A whole cluster has no node."""
+    yield from ((cluster, "") for cluster in sorted(report.missing))
+    for cluster, nodes in report.nodes.items():
+        is_untested = all(node.untested for node in nodes)
+        yield from ((cluster, node.name) for node in nodes if is_untested or node.untested in LOST)

@@ -34,7 +34,7 @@ CONNECTED_STATES: dict[TargetState, str] = {
 def remarks(report: ProbeReport) -> Iterator[str]:
     """Yield the notes of a probe report, most severe first, and a summary at the end."""
     for verdict in report.verdicts:
-        if not verdict.is_met:
+        if not verdict.is_met and not verdict.is_implied:
             yield f"✘ {_describe_unmet(verdict)}"
     yield from _failures(report)
     for sign, subject, text in list_problems(report):
@@ -59,15 +59,20 @@ def list_problems(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
 
 def summarize(report: ProbeReport) -> str:
     """Return a summary of a probe report in one line."""
-    expected = len(report.verdicts)
-    unmet = sum(not verdict.is_met for verdict in report.verdicts)
+    written = [verdict for verdict in report.verdicts if not verdict.is_implied]
+    expected = len(written)
+    unmet = sum(not verdict.is_met for verdict in written)
     if unmet:
         return f"{unmet} of {count(expected, 'expectation')} not met"
     if report.missing:
         return f"no results from {count(len(report.missing), report.noun)}"
+    if expected and report.unmet:
+        failed = sum(verdict.summary.failed for verdict in report.unmet)
+        return f"{count(failed, 'probe')} failed, which no expectation allows"
     if expected:
         return f"{count(expected, 'expectation')} met"
-    sent, failed = (sum(getattr(s, name) for s in report.summaries.values()) for name in ("sent", "failed"))
+    sent = sum(summary.sent for summary in report.summaries.values())
+    failed = sum(summary.failed for summary in report.summaries.values())
     return f"{count(sent, 'sample')}, {failed:,} failed" if sent else "no samples"
 
 
@@ -78,27 +83,27 @@ def _describe_unmet(verdict: Verdict) -> str:
 
 
 def _failures(report: ProbeReport) -> Iterator[str]:
-    """Yield a line for each series with failures. Skip series with expectations, and layers above a broken layer."""
-    expected = {verdict.summary.series for verdict in report.verdicts}
-    consequences = {(link.source, link.destination, layer) for link in report.links for layer in link.consequences}
+    """Yield a line for each series with failures that no expectation covers. Skip layers above a broken layer."""
+    skipped = {verdict.summary.series for verdict in report.verdicts if verdict.covers_failures}
+    failing = {verdict.summary.series for verdict in report.unmet}
+    for link in report.links:
+        if link.broken and link.layers[link.broken].series in failing:
+            skipped |= {link.layers[layer].series for layer in link.consequences}
     for series, summary in report.summaries.items():
-        if (
-            not summary.failed
-            or series in expected
-            or (series.source, series.destination, series.probe) in consequences
-        ):
+        if not summary.failed or series in skipped:
             continue
         reasons = sorted(summary.reasons.keys() - {OK})
         counts = ", ".join(f"{summary.reasons[reason]} of {summary.sent} {reason}" for reason in reasons)
         text = summary.fault or "; ".join(REASONS[reason] for reason in reasons if reason in REASONS)
-        yield format_one_line(f"! {series}: {counts}: {text}")
+        yield format_one_line(f"{'✘' if series in failing else '!'} {series}: {counts}: {text}")
 
 
 def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     """Yield a sign, the names and a text for targets that agents can't reach. Combine targets with equal failures."""
     probes: dict[tuple[str, str], list[str]] = defaultdict(list)
     for each in report.target_statuses:
-        if each.state != "up":
+        sources = {Series(source, each.destination, each.service, each.probe) for source in each.sources}
+        if each.state != "up" and not (sources and sources <= report.allowed):
             series = Series("", each.destination, each.service, each.probe)
             target = each.destination if each.probe in LAYERS else series.target
             text = _choose_texts(report, each)[each.state].format(sources=", ".join(each.sources))
