@@ -53,7 +53,7 @@ def test_rules_contain_thresholds_from_values() -> None:
         for group in find(manifests, "PrometheusRule", "mesh-probe")["spec"]["groups"]
         for rule in group["rules"]
     }
-    assert len(rules) == 13
+    assert len(rules) == 16
     assert {rule["for"] for rule in rules.values()} == {"3s"}
     assert "[20s])) > 0.25" in rules["MeshProbeLoss"]["expr"]
     assert rules["MeshProbeSlow"]["expr"].endswith("> 0.12")

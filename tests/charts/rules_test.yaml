@@ -17,7 +17,7 @@ tests:
           - exp_labels: {severity: critical, src_cluster: aks, dst_cluster: eks, service: mesh-probe-eks, probe: network}
             exp_annotations:
               summary: "all probes from aks to eks/mesh-probe-eks (network) fail"
-              description: "This has lasted for 2m. The label reason of meshkit_probes_total shows why. The reason 'ok' means that the target accepts probes that it should refuse."
+              description: "This has lasted for 2m. The label reason of meshkit_probes_total or meshkit probe results shows why. The reason 'ok' means that the target accepts probes that it should refuse."
       - {eval_time: 8m, alertname: MeshProbePairDown}
       - {eval_time: 8m, alertname: MeshProbeAbsent}
   - name: alerts distinguish a broken path from a target that no cluster can reach
@@ -95,7 +95,7 @@ tests:
           - exp_labels: {severity: warning, src_cluster: aks, dst_cluster: eks, service: w, probe: gateway}
             exp_annotations:
               summary: "the certificate of eks/w (gateway) was not renewed"
-              description: "Two thirds of its lifetime have passed. Certificates should be renewed after half of it."
+              description: "Two thirds of its lifetime have passed, or 90% if Consul renews the certificate."
   - name: overloaded and stopped agents are unhealthy
     interval: 30s
     input_series:
@@ -249,3 +249,83 @@ tests:
             exp_annotations:
               summary: "node aks-3 of aks has no probe results"
               description: "The node is not ready, or its agent doesn't start or can't report. The label reason of meshkit_node_untested shows why."
+  - name: one failed probe in three minutes doesn't page, but the second one does
+    interval: 1m
+    input_series:
+      - {series: 'probe_success{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "1 0x2 1x2 0x8"}
+      - {series: 'meshkit_probe_consecutive_failures{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "0 1x2 0x2 1x2 2x2 3x2"}
+    alert_rule_test:
+      - {eval_time: 3m30s, alertname: MeshProbePairDown}
+      - {eval_time: 11m, alertname: MeshProbePairDown}
+      - eval_time: 12m
+        alertname: MeshProbePairDown
+        exp_alerts:
+          - exp_labels: {severity: critical, src_cluster: aks, dst_cluster: eks, service: w, probe: http}
+            exp_annotations:
+              summary: "all probes from aks to eks/w (http) fail"
+              description: "This has lasted for 2m. The label reason of meshkit_probes_total or meshkit probe results shows why. The reason 'ok' means that the target accepts probes that it should refuse."
+  - name: failures that an expectation allows have no alert
+    interval: 1m
+    input_series:
+      - {series: 'probe_success{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "0x20"}
+      - {series: 'meshkit_probe_consecutive_failures{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "2x20"}
+      - {series: 'meshkit_probe_failures_tolerated{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "1x20"}
+      - {series: 'meshkit_probes_total{src_cluster="aks", dst_cluster="eks", service="w", probe="http", result="success", reason="ok"}', values: "0+4x20"}
+      - {series: 'meshkit_probes_total{src_cluster="aks", dst_cluster="eks", service="w", probe="http", result="failure", reason="reset"}', values: "0+2x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MeshProbePairDown}
+      - {eval_time: 15m, alertname: MeshProbeLoss}
+      - {eval_time: 15m, alertname: MeshProbeBudgetFastBurn}
+      - {eval_time: 15m, alertname: MeshProbeBudgetSlowBurn}
+  - name: unmet expectation pages until it is met, and a CronJob without results has a warning
+    interval: 1m
+    input_series:
+      - {series: 'meshkit_probe_expectation_met{src_cluster="aks", dst_cluster="eks", service="w", probe="http", expectation="certificate > 50%"}', values: "1 0x5 1x5"}
+      - {series: 'meshkit_probe_expectation_met{src_cluster="aks", dst_cluster="eks", service="w", probe="http", expectation="reachable"}', values: "1x12"}
+      - {series: 'meshkit_probe_expectation_met{src_cluster="aks", dst_cluster="eks", service="w", probe="http", expectation="has results"}', values: "0x12"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: MeshProbeExpectationUnmet}
+      - eval_time: 4m
+        alertname: MeshProbeExpectationUnmet
+        exp_alerts:
+          - exp_labels: {severity: critical, src_cluster: aks, dst_cluster: eks, service: w, probe: http, expectation: certificate > 50%}
+            exp_annotations:
+              summary: "aks to eks/w (http) doesn't meet the expectation certificate > 50%"
+              description: "At least two of the latest probes missed the expectation. To see the measured values, run: meshkit probe results"
+      - {eval_time: 8m, alertname: MeshProbeExpectationUnmet}
+      - eval_time: 4m
+        alertname: MeshProbeJobLate
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, dst_cluster: eks, service: w, probe: http, expectation: has results}
+            exp_annotations:
+              summary: "the CronJob that probes eks/w (http) from aks has no current results"
+              description: "Its last two jobs stored no usable results. Check the events and logs of the pods with the labels app=mesh-probe,component=job."
+  - name: certificate that Consul renews has an alert only after 90% of its lifetime
+    interval: 1m
+    input_series:
+      - {series: 'meshkit_tls_cert_not_before_timestamp_seconds{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "0x100"}
+      - {series: 'meshkit_tls_cert_not_after_timestamp_seconds{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "6000x100"}
+      - {series: 'meshkit_tls_cert_from_mesh{src_cluster="aks", dst_cluster="eks", service="w", probe="http"}', values: "1x100"}
+    alert_rule_test:
+      - {eval_time: 90m, alertname: MeshProbeCertificateOld}
+      - eval_time: 94m
+        alertname: MeshProbeCertificateOld
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, dst_cluster: eks, service: w, probe: http}
+            exp_annotations:
+              summary: "the certificate of eks/w (http) was not renewed"
+              description: "Two thirds of its lifetime have passed, or 90% if Consul renews the certificate."
+  - name: nodes that miss an expectation have one alert
+    interval: 1m
+    input_series:
+      - {series: 'meshkit_node_expectation_met{src_cluster="aks", src_node="aks-1", target="eks", expectation="p99<5ms"}', values: "1x5"}
+      - {series: 'meshkit_node_expectation_met{src_cluster="aks", src_node="aks-2", target="eks", expectation="p99<5ms"}', values: "0x5"}
+      - {series: 'meshkit_node_expectation_met{src_cluster="aks", src_node="aks-3", target="eks", expectation="p99<5ms"}', values: "0x5"}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: MeshProbeNodeExpectationUnmet
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, target: eks, expectation: p99<5ms}
+            exp_annotations:
+              summary: "2 of the nodes or zones of aks can't meet the expectation p99<5ms for eks"
+              description: "To see the nodes and the measured values, run: meshkit probe results --by node"

@@ -54,7 +54,7 @@ def test_prometheus_accepts_rules(rules: Path) -> None:
     done = promtool(rules.parent, "check", "rules", "--lint-fatal", rules.name)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "13 rules found" in done.stdout
+    assert "16 rules found" in done.stdout
 
 
 def test_rules_fire_as_expected(rules: Path) -> None:
@@ -169,7 +169,6 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    daemon = "".join(
-        Path(peer_results.__file__).with_name(name).read_text() for name in ("daemon.py", "node_metrics.py")
-    )
+    files = ("daemon.py", "expectations.py", "node_metrics.py")
+    daemon = "".join(Path(peer_results.__file__).with_name(name).read_text() for name in files)
     return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))

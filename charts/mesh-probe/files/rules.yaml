@@ -4,6 +4,8 @@
 # exceed the limit if the window contains few probes.
 # A burn rate must be high in a long and a short window, so that its alert ends soon after the failures. It also needs five
 # failures, because the long window of a new schedule contains few probes.
+# A page needs two failures. Agents of earlier versions lack the metrics after "unless", so their alerts still fire.
+# Consul renews its leaf certificates when 60% to 90% of their lifetime has passed (agent/leafcert/util.go).
 groups:
   - name: mesh-probe
     rules:
@@ -23,17 +25,35 @@ groups:
           summary: "{{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) is down"
           description: "No healthy mesh probe can reach the target."
       - alert: MeshProbePairDown
-        expr: probe_success{src_cluster!="", dst_cluster!=""} == 0
+        expr: >-
+          probe_success{src_cluster!="", dst_cluster!=""} == 0
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_consecutive_failures < 2
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
         for: @down@
         labels: {severity: critical}
         annotations:
           summary: "all probes from {{ $labels.src_cluster }} to {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) fail"
-          description: "This has lasted for @down@. The label reason of meshkit_probes_total shows why. The reason 'ok' means that the target accepts probes that it should refuse."
+          description: "This has lasted for @down@. The label reason of meshkit_probes_total or meshkit probe results shows why. The reason 'ok' means that the target accepts probes that it should refuse."
+      - alert: MeshProbeExpectationUnmet
+        expr: meshkit_probe_expectation_met{expectation!="has results"} == 0
+        for: @down@
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.src_cluster }} to {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) doesn't meet the expectation {{ $labels.expectation }}"
+          description: "At least two of the latest probes missed the expectation. To see the measured values, run: meshkit probe results"
+      - alert: MeshProbeJobLate
+        expr: meshkit_probe_expectation_met{expectation="has results"} == 0
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "the CronJob that probes {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) from {{ $labels.src_cluster }} has no current results"
+          description: "Its last two jobs stored no usable results. Check the events and logs of the pods with the labels app=mesh-probe,component=job."
       - alert: MeshProbeLoss
         expr: >-
           sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > @loss@
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > 1.5
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
         for: @down@
         labels: {severity: warning}
         annotations:
@@ -46,6 +66,7 @@ groups:
           and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m])) / (1 - @slo@ / 100) > 14.4
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h])) > 4.5
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
         for: @down@
         labels: {severity: critical}
         annotations:
@@ -58,6 +79,7 @@ groups:
           and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m])) / (1 - @slo@ / 100) > 6
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h])) > 4.5
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
         for: @down@
         labels: {severity: warning}
         annotations:
@@ -75,11 +97,14 @@ groups:
         expr: >-
           (time() - meshkit_tls_cert_not_before_timestamp_seconds)
           / (meshkit_tls_cert_not_after_timestamp_seconds - meshkit_tls_cert_not_before_timestamp_seconds) > 2 / 3
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_tls_cert_from_mesh
+          or (time() - meshkit_tls_cert_not_before_timestamp_seconds)
+          / (meshkit_tls_cert_not_after_timestamp_seconds - meshkit_tls_cert_not_before_timestamp_seconds) > 0.9
         for: @down@
         labels: {severity: warning}
         annotations:
           summary: "the certificate of {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) was not renewed"
-          description: "Two thirds of its lifetime have passed. Certificates should be renewed after half of it."
+          description: "Two thirds of its lifetime have passed, or 90% if Consul renews the certificate."
       - alert: MeshProbeUnhealthy
         expr: >-
           meshkit_agent_unhealthy == 1 or meshkit_prober_up == 0 or increase(meshkit_prober_restarts_total[@window@]) > 2
@@ -112,6 +137,13 @@ groups:
         annotations:
           summary: "{{ $labels.scope }} {{ $labels.culprit }} of {{ $labels.src_cluster }} loses {{ $value | humanizePercentage }} of the probes to {{ $labels.target }}"
           description: "To see the nodes and other possible explanations, run: meshkit probe results --by node"
+      - alert: MeshProbeNodeExpectationUnmet
+        expr: count by (src_cluster, target, expectation) (meshkit_node_expectation_met == 0)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the nodes or zones of {{ $labels.src_cluster }} can't meet the expectation {{ $labels.expectation }} for {{ $labels.target }}"
+          description: "To see the nodes and the measured values, run: meshkit probe results --by node"
       - alert: MeshProbeNodeLost
         expr: max by (src_cluster, src_zone, src_node) (meshkit_node_untested{reason=~"not_ready|refused|silent|starting"})
         for: @down@

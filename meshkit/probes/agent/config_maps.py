@@ -27,9 +27,17 @@ class ConfigMapClient:
         """Return a ConfigMap."""
         return self._request("GET", f"{self._path}/{quote(name, safe='')}")
 
+    def find(self, name: str) -> Object:
+        """Return a ConfigMap, or an empty object. The agent may list all ConfigMaps, but get only its own."""
+        items = self._list(f"fieldSelector={quote(f'metadata.name={name}')}")
+        return next((item for item in items if item["metadata"]["name"] == name), {})
+
     def all(self, selector: str) -> list[Object]:
         """Return all ConfigMaps that match a label selector."""
-        items = self._request("GET", f"{self._path}?labelSelector={quote(selector)}").get("items")
+        return self._list(f"labelSelector={quote(selector)}")
+
+    def _list(self, query: str) -> list[Object]:
+        items = self._request("GET", f"{self._path}?{query}").get("items")
         if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
             raise UnreachableError("the API server did not return a list of ConfigMaps")
         return items

@@ -1,7 +1,7 @@
 """Run an agent in a cluster.
 
 A child process runs the probes, and a thread adds the results to the open window and the metrics. Periodic tasks update
-the schedule, the certificate and the results of peers, and store and export results.
+the schedule, the certificate and the results of peers and CronJobs, and store and export results.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 import platform
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from time import time
 
@@ -19,17 +20,21 @@ from meshkit.pods.inside.prometheus import MetricFamily
 from meshkit.probes.agent import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.history import History
-from meshkit.probes.agent.metrics import Metrics, add_old_metrics
+from meshkit.probes.agent.job_results import JobSource
+from meshkit.probes.agent.live_results import LiveResults
+from meshkit.probes.agent.metrics import add_old_metrics
 from meshkit.probes.agent.open_window import OpenWindow
 from meshkit.probes.agent.peer_results import PeerResults
 from meshkit.probes.agent.periodic_tasks import PeriodicTask
 from meshkit.probes.agent.prober import Prober
-from meshkit.probes.agent.recent import RecentSeries
 from meshkit.probes.agent.schedule import ProbeSchedule, ScheduleSource
 from meshkit.probes.probe import Series
 from meshkit.probes.summary import Summary
 
 RETRY_S = 60.0
+
+JOBS_FACTOR = 3
+"""The agent reads the results of CronJobs this many times less often than the schedule. Each needs a request."""
 
 # Maximum seconds that a stopping agent waits for the prober's last results, and for storing these results.
 LAST_RESULTS_S = 1.0
@@ -37,21 +42,21 @@ LAST_FLUSH_S = 3.0
 
 
 class AgentDaemon:
-    """Runs an agent's probes and periodic tasks. ``lock`` protects ``window``, ``recent`` and ``metrics``."""
+    """Runs an agent's probes and periodic tasks. ``lock`` protects ``window`` and ``live``."""
 
     def __init__(self, settings: config.Config) -> None:
         self.config = settings
         data = Path(settings.data)
         api = ConfigMapClient(settings.kubernetes)
         self.store = History(settings.kubernetes, api)
-        self.metrics = Metrics(settings.source)
-        self.recent = RecentSeries()
+        self.live = LiveResults(settings.source)
         self.unavailable_peers: dict[str, str] = {}
         self.identity_not_after: float | None = None
         self.last_window: Sequence[Summary] = ()
         self.lock = threading.Lock()
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
+        self._jobs = JobSource(settings.kubernetes, api)
         self._start_probes(self._source.read_copy())
         self.tasks = self._create_tasks()
 
@@ -59,6 +64,7 @@ class AgentDaemon:
         settings = self.config
         work: dict[str, tuple[Callable[[], float], float]] = {
             "schedule": (self._read_schedule, settings.kubernetes.schedule_s),
+            "jobs": (self._read_jobs, RETRY_S),
             "flush": (self._store_results, RETRY_S),
         }
         if settings.identity:
@@ -88,13 +94,14 @@ class AgentDaemon:
         identity = self.config.identity.directory if self.config.identity else ""
         self.schedule = schedule
         self.window = OpenWindow(schedule.window_s)
-        self.prober = Prober(schedule, identity, self._add_results)
+        self.live.set_schedule(schedule)
+        self.prober = Prober(schedule, identity, partial(self._add_results, schedule))
         self.prober.start()
 
     def _read_schedule(self) -> float:
         """Apply the schedule if it has changed. Return the seconds until the next call.
 
-        Keep the metrics of series that the new schedule still contains.
+        Keep the metrics of series that the new schedule probes in the same way.
         """
         new = self._source.read()
         if new is not None and new.digest != self.schedule.digest:
@@ -102,18 +109,21 @@ class AgentDaemon:
             self.prober.stop()
             with self.lock:
                 summaries = self.window.get_summaries()
-                self.recent.keep_only(new.series)
-                self.metrics.keep_only(new.series, new.refused_series)
                 self._start_probes(new)
             self.store.add(summaries)
         return self.config.kubernetes.schedule_s
 
-    def _add_results(self, results: Sequence[Summary]) -> None:
-        """Add results of the prober to the window and the metrics. Ignore probes that are no longer scheduled."""
+    def _read_jobs(self) -> float:
+        jobs = self._jobs.read(time())
         with self.lock:
-            current = [summary for summary in results if summary.series in self.schedule.series]
-            self.recent.add(current)
-            self.metrics.add(current)
+            self.live.jobs = jobs
+        return JOBS_FACTOR * self.config.kubernetes.schedule_s
+
+    def _add_results(self, origin: ProbeSchedule, results: Sequence[Summary]) -> None:
+        """Add results of a schedule's prober to the window and the metrics. Ignore probes that have changed since."""
+        with self.lock:
+            current = [summary for summary in results if self.schedule.has_same_probes(summary.series, origin)]
+            self.live.add(current)
             self.window.add(current)
 
     def _close_window(self) -> None:
@@ -147,7 +157,7 @@ class AgentDaemon:
         begin, end = mesh_certificate.fetch(self.config.identity)
         with self.lock:
             series = Series(self.config.source, self.config.source, self.config.identity.service, "identity")
-            self.metrics.set_certificate(series, (begin, end))
+            self.live.metrics.set_certificate(series, (begin, end))
         self.identity_not_after = end
         return self.config.identity.interval_s
 
@@ -165,16 +175,17 @@ class AgentDaemon:
             ("service.instance.id", self.config.source),
             ("service.namespace", self.config.federation),
         )
-        otlp.export(self.config.otlp.endpoint, self.get_metrics(), self.metrics.started_at, resource)
+        otlp.export(self.config.otlp.endpoint, self.get_metrics(), self.live.metrics.started_at, resource)
         return self.config.otlp.interval_s
 
     def get_metrics(self) -> list[MetricFamily]:
         """Return the metrics of all probes, the status of their targets, and the metrics of the agent itself."""
         refused = self.schedule.refused_series
         with self.lock:
-            families = self.metrics.families()
-            unhealthy = self.recent.unhealthy
-            own = peer_results.read_rows(self.recent.get_rows(refused))
+            families = self.live.list_families(time())
+            unhealthy = self.live.recent.unhealthy
+            own = peer_results.read_rows(self.live.recent.get_rows(refused))
+            own |= {(each.destination, each.service, each.probe): True for each in self.live.list_tolerated()}
         scheduled = {(each.destination, each.service, each.probe) for each in self.schedule.series - refused}
         statuses = self._peer_results.evaluate(own, unhealthy, scheduled & own.keys())
         families += peer_results.families(self.config.source, statuses, unhealthy)

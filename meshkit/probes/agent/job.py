@@ -16,7 +16,7 @@ from meshkit.errors import ConflictError, MeshkitError, NotFoundError, UsageErro
 from meshkit.pods.inside.kubernetes import Object
 from meshkit.pods.inside.log import log_event
 from meshkit.probes import expect
-from meshkit.probes.agent import config, mesh_certificate
+from meshkit.probes.agent import config, job_versions, mesh_certificate
 from meshkit.probes.agent.chunks import create_chunk, create_config_map, read_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.run import Collector
@@ -45,11 +45,11 @@ def run(settings: config.JobConfig, name: str) -> int:
             log_event("identity_failed", error=error.message)
     windows = _run_probes(probes, settings.count, Path(settings.identity.directory) if settings.identity else None)
     found = {summary.series: summary for summary in windows}
-    verdicts = [
+    verdicts = expect.add_implied(
         verdict
         for series, expected in conditions.items()
         for verdict in expect.evaluate(found.get(series) or Summary(series, time(), 0.0), expected)
-    ]
+    )
     for verdict in verdicts:
         log_event(
             "verdict",
@@ -58,7 +58,7 @@ def run(settings: config.JobConfig, name: str) -> int:
             is_met=verdict.is_met,
             observed=verdict.observed,
         )
-    _store(api, settings.kubernetes, f"{settings.kubernetes.results}-job-{name}", windows)
+    _store(api, settings, f"{settings.kubernetes.results}-job-{name}", windows)
     return 0 if all(verdict.is_met for verdict in verdicts) else 1
 
 
@@ -97,15 +97,19 @@ def _parse_probes(settings: config.JobConfig) -> tuple[list[Probe], dict[Series,
     return probes, conditions
 
 
-def _store(api: ConfigMapClient, settings: config.ConfigMapSource, name: str, windows: Sequence[Summary]) -> None:
+def _store(api: ConfigMapClient, settings: config.JobConfig, name: str, windows: Sequence[Summary]) -> None:
     """Add the results to the job's ConfigMap. If another job changes the ConfigMap at the same time, try again."""
+    digest = job_versions.calculate_digest(settings.probes)
     for attempt in range(TRIES):
         try:
             item = api.get(name)
         except NotFoundError:
             item = {}
+        changed = append_results(item, name, settings.kubernetes, windows)
+        if windows:
+            changed["metadata"]["annotations"] |= job_versions.create_annotation(item, digest, windows[0].begin)
         try:
-            api.put(append_results(item, name, settings, windows))
+            api.put(changed)
         except ConflictError:
             if attempt == TRIES - 1:
                 raise

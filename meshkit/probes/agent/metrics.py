@@ -41,17 +41,22 @@ class Histogram(NamedTuple):
         return Histogram(tuple(counts), self.total + total)
 
 
+def get_labels(series: Series) -> Labels:
+    """Return the labels of a series' metrics."""
+    return (
+        ("src_cluster", series.source),
+        ("dst_cluster", series.destination),
+        ("service", series.service),
+        ("probe", series.probe),
+    )
+
+
 class SeriesMetrics:
-    """The metrics of one series."""
+    """The metrics of one series. ``failing`` counts the unexpected results since the last expected one."""
 
     def __init__(self, series: Series, *, expects_refusal: bool = False) -> None:
         self.expects_refusal = expects_refusal
-        self.labels: Labels = (
-            ("src_cluster", series.source),
-            ("dst_cluster", series.destination),
-            ("service", series.service),
-            ("probe", series.probe),
-        )
+        self.labels = get_labels(series)
         self.phases: dict[str, Histogram] = {}
         self.rtts: dict[str, Histogram] = {}
         self.reasons: dict[str, int] = {}
@@ -59,6 +64,7 @@ class SeriesMetrics:
         self.skipped = 0
         self.certificate: tuple[float, float] | None = None
         self.succeeded: int | None = None
+        self.failing = 0
         self.duration_s: float | None = None
 
     def add(self, summary: Summary) -> None:
@@ -71,10 +77,16 @@ class SeriesMetrics:
             self.phases[name] = self.phases.get(name, Histogram()).add_equal(spent, number)
         if summary.rtt.count:
             self.rtts[summary.rtt_source] = self.rtts.get(summary.rtt_source, Histogram()).add(summary.rtt)
-        self.certificate = summary.certificate or self.certificate
+        self.update_gauges(summary)
+
+    def update_gauges(self, summary: Summary) -> None:
+        """Set the metrics that describe the last probe, or the last job."""
+        if summary.certificate or OK in summary.reasons:
+            self.certificate = summary.certificate
         self.duration_s = summary.total.mean or self.duration_s
         if reasons := summary.reasons.keys() - PROBER_FAULTS:
-            self.succeeded = int(all(map(self.is_expected, reasons)))
+            self.succeeded = int(any(map(self.is_expected, reasons)))
+            self.failing = 0 if self.succeeded else self.failing + sum(summary.reasons[each] for each in reasons)
 
     def is_expected(self, reason: str) -> bool:
         """Return whether a probe's result is the expected one. For some series, a refusal is expected."""
@@ -90,6 +102,7 @@ class Metrics:
         self._counted: dict[Series, SeriesMetrics] = {}
         self._certified: set[Series] = set()
         self._refused_series: AbstractSet[Series] = frozenset()
+        self._mesh_series: AbstractSet[Series] = frozenset()
         self._late = 0
         self._lag = Histogram()
 
@@ -105,14 +118,20 @@ class Metrics:
         self._certified = {series}
         self._get(series).certificate = validity
 
-    def keep_only(self, wanted: Collection[Series], refused_series: AbstractSet[Series] = frozenset()) -> None:
+    def keep_only(
+        self,
+        wanted: Collection[Series],
+        refused_series: AbstractSet[Series] = frozenset(),
+        mesh_series: AbstractSet[Series] = frozenset(),
+    ) -> None:
         """Remove series that are no longer probed, because their last values would look current.
 
         ``refused_series`` are series that should be refused. If a series is added to or removed from
-        ``refused_series``, its metrics restart at 0.
+        ``refused_series``, its metrics restart at 0. ``mesh_series`` receive certificates that Consul renews.
         """
         kept = {*wanted, *self._certified} - (refused_series ^ self._refused_series)
         self._refused_series = refused_series
+        self._mesh_series = mesh_series
         self._counted = {series: counted for series, counted in self._counted.items() if series in kept}
 
     def _get(self, series: Series) -> SeriesMetrics:
@@ -121,20 +140,25 @@ class Metrics:
             counted = self._counted[series] = SeriesMetrics(series, expects_refusal=series in self._refused_series)
         return counted
 
-    def families(self) -> list[MetricFamily]:
-        """Return all metrics with their current values."""
+    def families(self, jobs: Sequence[SeriesMetrics] = ()) -> list[MetricFamily]:
+        """Return all metrics with their current values. The series of CronJobs have only gauges."""
+        counted = list(self._counted.values())
+        renewed = {*self._mesh_series, *self._certified}
+        of_mesh = [(each.labels, 1) for series, each in self._counted.items() if each.certificate and series in renewed]
         own = (("src_cluster", self.source),)
         late = [(own, self._late)]
         lag = [(own, self._lag)]
         return [
-            *_of_series(list(self._counted.values())),
+            *_list_counters(counted),
+            *_list_gauges([*counted, *jobs]),
+            MetricFamily("meshkit_tls_cert_from_mesh", "gauge", "1 for each certificate that Consul renews.", of_mesh),
             MetricFamily("meshkit_scheduler_late_total", "counter", "Probes that started more than 50 ms late.", late),
             MetricFamily("meshkit_scheduler_lag_seconds", "histogram", "Delay of the start of probes.", lag),
         ]
 
 
-def _of_series(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
-    """Yield all metrics that have a value for each series."""
+def _list_counters(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
+    """Yield the histograms and counters of series."""
     yield MetricFamily(
         "meshkit_probe_duration_seconds",
         "histogram",
@@ -157,6 +181,14 @@ def _of_series(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
             for reason, count in c.reasons.items()
         ],
     )
+    resent = [(c.labels, c.resent) for c in shown]
+    skipped = [(c.labels, c.skipped) for c in shown]
+    yield MetricFamily("meshkit_probes_resent_total", "counter", "Successful probes with a lost TCP packet.", resent)
+    yield MetricFamily("meshkit_probes_skipped_total", "counter", "Probes that could not start on time.", skipped)
+
+
+def _list_gauges(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
+    """Yield the metrics that describe the last probe of each series."""
     certificates = [(c.labels, c.certificate) for c in shown if c.certificate]
     names = "meshkit_tls_cert_not_before_timestamp_seconds", "meshkit_tls_cert_not_after_timestamp_seconds"
     for place, (name, what) in enumerate(zip(names, ("Start", "End"), strict=True)):
@@ -166,12 +198,14 @@ def _of_series(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
             f"{what} of the validity period of the certificate in the chain that expires first.",
             [(labels, validity[place]) for labels, validity in certificates],
         )
-    resent = [(c.labels, c.resent) for c in shown]
-    skipped = [(c.labels, c.skipped) for c in shown]
-    yield MetricFamily("meshkit_probes_resent_total", "counter", "Successful probes with a lost TCP packet.", resent)
-    yield MetricFamily("meshkit_probes_skipped_total", "counter", "Probes that could not start on time.", skipped)
     succeeded = [(c.labels, c.succeeded) for c in shown if c.succeeded is not None]
     yield MetricFamily("probe_success", "gauge", "Whether the last probe had the expected result.", succeeded)
+    yield MetricFamily(
+        "meshkit_probe_consecutive_failures",
+        "gauge",
+        "Probes with an unexpected result since the last expected one.",
+        [(c.labels, c.failing) for c in shown if c.succeeded is not None],
+    )
     durations = [(c.labels, c.duration_s) for c in shown if c.duration_s is not None]
     yield MetricFamily("probe_duration_seconds", "gauge", "Duration of the last successful probe.", durations)
 

@@ -8,6 +8,7 @@ from meshkit.pods.inside.prometheus import Labels, MetricFamily
 from meshkit.probes.nodes import diagnosis, node_report
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import NODE, ZONE
+from meshkit.probes.nodes.node_report import NodeReport, NodeRow
 from meshkit.probes.nodes.results import NodeResults
 
 
@@ -21,7 +22,10 @@ def list_families(results: NodeResults) -> list[MetricFamily]:
         place = (("src_zone", name),) if results.by == ZONE else (("src_zone", zones[name]), ("src_node", name))
         return *own, *place
 
-    rows = [((*get_labels(row.name), ("target", row.target)), row) for row in node_report.list_rows(results, faults)]
+    report = NodeReport(results.by, {}, tuple(faults), tuple(node_report.list_rows(results, faults)))
+    allowed = report.list_allowed_faults()
+    culprits = _list_culprits([fault for fault in faults if fault not in allowed])
+    rows = [((*get_labels(row.name), ("target", row.target)), row) for row in report.rows]
     untested = [
         ((*own, ("src_zone", node.zone), ("src_node", node.name), ("reason", node.untested)), 1)
         for node in results.nodes
@@ -32,7 +36,7 @@ def list_families(results: NodeResults) -> list[MetricFamily]:
             "meshkit_node_fault_loss_ratio",
             "gauge",
             "Share of the probes that a culprit loses.",
-            list({(*own, *labels): loss for labels, loss in _list_culprits(faults)}.items()),
+            list({(*own, *labels): loss for labels, loss in culprits}.items()),
         ),
         MetricFamily(
             "meshkit_node_loss_ratio",
@@ -46,9 +50,23 @@ def list_families(results: NodeResults) -> list[MetricFamily]:
             "Median latency of the latest probes.",
             [(labels, row.median_s) for labels, row in rows if row.median_s is not None],
         ),
+        MetricFamily(
+            "meshkit_node_expectation_met",
+            "gauge",
+            "Whether the latest probes meet an expectation.",
+            list(_list_verdicts(rows).items()),
+        ),
         MetricFamily("meshkit_node_untested", "gauge", "Nodes that are not tested, with the reason.", untested),
         MetricFamily("meshkit_nodes_tested", "gauge", "Nodes with results.", [(own, len(zones) - len(untested))]),
     ]
+
+
+def _list_verdicts(rows: Sequence[tuple[Labels, NodeRow]]) -> dict[Labels, int]:
+    return {
+        (*labels, ("expectation", verdict.condition)): int(verdict.is_met)
+        for labels, row in rows
+        for verdict in row.verdicts
+    }
 
 
 def _list_culprits(faults: Sequence[Fault]) -> Iterator[tuple[Labels, float]]:

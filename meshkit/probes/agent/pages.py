@@ -97,21 +97,31 @@ class Pages:
         return Page(HTTPStatus.OK, "application/json", self._results(since, wanted))
 
     def recent(self, _query: Mapping[str, str], *, conceal: bool = False) -> Page:
-        """Return the last results of each series as rows. ``conceal`` leaves only what other agents need."""
-        agent = self._agent
-        with agent.lock:
-            rows = list(agent.recent.get_rows(agent.schedule.refused_series))
-            unhealthy = agent.recent.unhealthy
-        head = {"source": self._source, "now": time(), "unhealthy": unhealthy}
-        shown = [peer_results.conceal_row(row) if conceal else row for row in rows]
-        return create_json_page(head | {"columns": COLUMNS, "rows": shown})
+        """Return the last results of each series as rows. ``conceal`` leaves only what other agents need.
+
+        ``unmet`` lists the unmet expectations, and ``tolerated`` the series whose failures an expectation allows.
+        """
+        live = self._agent.live
+        now = time()
+        with self._agent.lock:
+            rows = live.list_rows()
+            page = {"source": self._source, "now": now, "unhealthy": live.recent.unhealthy, "columns": COLUMNS}
+            if conceal:
+                page |= {"rows": [peer_results.conceal_row(row) for row in rows]}
+            else:
+                page |= {
+                    "rows": rows,
+                    "unmet": [state.as_json() for state in live.list_states(now) if not state.is_met],
+                    "tolerated": [(each.destination, each.service, each.probe) for each in live.list_tolerated()],
+                }
+        return create_json_page(page)
 
     def view(self, _query: Mapping[str, str]) -> Page:
         """Return one current window without latencies for each series that should succeed."""
         agent = self._agent
         with agent.lock:
             current = agent.window.get_summaries()
-            unhealthy = agent.recent.unhealthy
+            unhealthy = agent.live.recent.unhealthy
             enough = {summary.series for summary in current if summary.sent >= VIEW_SAMPLES}
             merged = merge_summaries([*(each for each in agent.last_window if each.series not in enough), *current])
             shown = agent.schedule.series - agent.schedule.refused_series
@@ -146,7 +156,11 @@ class Pages:
     def _results(self, since: float, wanted: Mapping[str, str]) -> Iterator[bytes]:
         with self._agent.lock:
             still_open = [summary.as_json() for summary in self._agent.window.get_summaries()]
-            head: dict[str, object] = {"source": self._source, "now": time(), "unhealthy": self._agent.recent.unhealthy}
+            head: dict[str, object] = {
+                "source": self._source,
+                "now": time(),
+                "unhealthy": self._agent.live.recent.unhealthy,
+            }
         head |= {"unreadable": self._agent.store.unreadable}
         yield json.dumps(add_old_fields("/results", head)).encode()[:-1] + b', "windows": ['
         separator = b""

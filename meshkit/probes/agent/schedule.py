@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from meshkit.errors import MeshkitError, NotFoundError
 from meshkit.files import formats
+from meshkit.probes import expect
 from meshkit.probes.agent.config_maps import ConfigMapClient
-from meshkit.probes.expect import REFUSED
-from meshkit.probes.probe import Series, parse_probe
+from meshkit.probes.probe import Probe, Series, group_expectations, parse_probe
 from meshkit.probes.reasons import format_one_line
 
 MIN_WINDOW_S = 0.5
@@ -29,6 +29,7 @@ class ProbeSchedule:
     """Valid probes as JSON objects. ``rejected`` maps the IDs or positions of invalid probes to the reason.
 
     ``refused_series`` are series that should be refused. A successful probe of these series counts as a failure.
+    ``mesh_series`` receive certificates that Consul renews. ``expected`` has only series with expectations.
     """
 
     digest: str = ""
@@ -37,6 +38,13 @@ class ProbeSchedule:
     series: frozenset[Series] = frozenset()
     refused_series: frozenset[Series] = frozenset()
     rejected: Mapping[str, str] = field(default_factory=dict)
+    mesh_series: frozenset[Series] = frozenset()
+    expected: Mapping[Series, Sequence[str]] = field(default_factory=dict)
+    by_series: Mapping[Series, Sequence[Probe]] = field(default_factory=dict)
+
+    def has_same_probes(self, series: Series, other: ProbeSchedule) -> bool:
+        """Return whether both schedules probe a series in the same way."""
+        return self.by_series.get(series) == other.by_series.get(series)
 
 
 def parse(text: str) -> ProbeSchedule:
@@ -45,24 +53,38 @@ def parse(text: str) -> ProbeSchedule:
     window_s = float(data["window_s"])
     if not window_s >= MIN_WINDOW_S:
         raise ValueError(f"window_s must be at least {MIN_WINDOW_S}")
-    probes: dict[str, Mapping[str, Any]] = {}
-    series: set[Series] = set()
-    refused_series: set[Series] = set()
+    digest = hashlib.sha256(text.encode()).hexdigest()[:12]
+    return replace(create_schedule(data["probes"]), digest=digest, window_s=window_s)
+
+
+def create_schedule(entries: Iterable[Any]) -> ProbeSchedule:
+    """Create a schedule from the JSON objects of probes."""
+    valid: dict[str, Mapping[str, Any]] = {}
+    probes: dict[str, Probe] = {}
     rejected: dict[str, str] = {}
-    for place, entry in enumerate(data["probes"], 1):
+    for place, entry in enumerate(entries, 1):
         try:
             probe = parse_probe(entry)
+            for text in probe.expect:
+                expect.parse(text)
         except ValueError as error:
             name = entry.get("id") if isinstance(entry, dict) else None
             rejected[format_one_line(str(name or f"number {place}"))] = format_one_line(str(error))
             continue
-        probes[probe.id] = entry
-        series.add(probe.series)
-        if any(part.strip() == REFUSED for expected in probe.expect for part in expected.split(",")):
-            refused_series.add(probe.series)
-    digest = hashlib.sha256(text.encode()).hexdigest()[:12]
+        valid[probe.id] = entry
+        probes[probe.id] = probe
+    by_series: dict[Series, list[Probe]] = {}
+    for probe in probes.values():
+        by_series.setdefault(probe.series, []).append(probe)
+    expected = group_expectations(probes.values())
     return ProbeSchedule(
-        digest, window_s, tuple(probes.values()), frozenset(series), frozenset(refused_series), rejected
+        probes=tuple(valid.values()),
+        series=frozenset(by_series),
+        refused_series=frozenset(series for series, texts in expected.items() if expect.REFUSED in texts),
+        rejected=rejected,
+        mesh_series=frozenset(each.series for each in probes.values() if getattr(each.target, "verify", "") == "mesh"),
+        expected={series: texts for series, texts in expected.items() if texts},
+        by_series=by_series,
     )
 
 

@@ -70,7 +70,7 @@ class FakeKubernetes(Fake):
         if name:
             return _found(self.maps.get(name))
         wanted = dict(pair.split("=") for pair in selector.split(",") if pair)
-        items = [m for m in self.maps.values() if wanted.items() <= m["metadata"].get("labels", {}).items()]
+        items = [m for m in [*self.maps.values()] if wanted.items() <= m["metadata"].get("labels", {}).items()]
         return 200, json.dumps({"kind": "ConfigMapList", "items": items}).encode()
 
     def _put(self, method: str, name: str, item: dict[str, Any]) -> Reply:
@@ -95,6 +95,14 @@ class FakeKubernetes(Fake):
     def schedule(self, probes: list[dict[str, Any]], window_s: float = 1.0) -> None:
         """Store a schedule for the agent."""
         self.set("mesh-probe-schedule", {"data": {"probes.json": json.dumps({"probes": probes, "window_s": window_s})}})
+
+    def schedule_job(self, name: str, probes: list[dict[str, Any]], every_s: float) -> None:
+        """Store the schedule's only CronJob, as the chart does."""
+        if "mesh-probe-schedule" not in self.maps:
+            self.schedule([])
+        wanted = {"wanted.json": json.dumps([{"name": name, "every_s": every_s}])}
+        self.set("mesh-probe-schedule", {"data": self.maps["mesh-probe-schedule"]["data"] | wanted})
+        self.set("mesh-probe-schedule-jobs", {"data": {f"{name}.json": json.dumps({"probes": probes})}})
 
 
 @dataclass

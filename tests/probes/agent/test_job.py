@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -19,19 +17,9 @@ from meshkit.probes.summary import Summary
 from probes import responders
 from probes.agent.agents import Agent, probe
 from probes.agent.servers import FakeKubernetes
+from probes.authority import Authority, server_context
 
 NAME = "mesh-probe-results-job-nightly"
-
-
-def _job(agent: Agent, probes: list[dict[str, Any]], name: str = "nightly", **changes: Any) -> tuple[int, str]:
-    """Run a job, and return its exit code and output."""
-    settings = {"kubernetes": agent.settings["kubernetes"], "probes": probes, "count": 3} | changes
-    path = agent.folder / "job.json"
-    path.write_text(json.dumps(settings))
-    argv = [sys.executable, "-m", "meshkit.probes.agent", "job", "--config", str(path), "--name", name]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
-    assert done.stdout == ""
-    return done.returncode, done.stderr
 
 
 def _lines(kubernetes: FakeKubernetes, name: str = NAME) -> list[dict[str, Any]]:
@@ -40,7 +28,7 @@ def _lines(kubernetes: FakeKubernetes, name: str = NAME) -> list[dict[str, Any]]
 
 def test_job_adds_windows(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
     for runs in (1, 2):
-        assert _job(agent, [probe("p", target)])[0] == 0
+        assert agent.run_job("nightly", [probe("p", target)])[0] == 0
         assert [line["reasons"] for line in _lines(kubernetes)] == [{"ok": 3}] * runs
     assert kubernetes.maps[NAME]["metadata"]["labels"] == {"app": "mesh-probe", "component": "results-job"}
 
@@ -64,7 +52,7 @@ def test_job_exit_code_shows_whether_expectations_are_met(  # noqa: PLR0913, PLR
     code: int,
 ) -> None:
     wire = probe("p", target if up else responders.closed_port()) | {"expect": expect}
-    got, said = _job(agent, [wire])
+    got, said = agent.run_job("nightly", [wire])
     assert got == code
     assert sum(_lines(kubernetes)[0]["reasons"].values()) == 3
     assert all(json.loads(line)["event"] == "verdict" for line in said.splitlines())
@@ -84,7 +72,7 @@ def test_invalid_job_sends_nothing(
     agent: Agent, kubernetes: FakeKubernetes, target: int, probes: list[dict[str, Any]], name: str
 ) -> None:
     wires = [entry if "id" in entry else probe("p", target) | entry for entry in probes]
-    code, said = _job(agent, wires, name)
+    code, said = agent.run_job(name, wires)
     assert code == 2
     assert len(said.splitlines()) == 1
     assert json.loads(said)["event"] == "failed"
@@ -92,7 +80,7 @@ def test_invalid_job_sends_nothing(
 
 
 def test_job_resolves_conflict(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
-    _job(agent, [probe("p", target)])
+    agent.run_job("nightly", [probe("p", target)])
     seen: list[str] = []
 
     def meanwhile(method: str, _path: str) -> None:
@@ -101,14 +89,14 @@ def test_job_resolves_conflict(agent: Agent, kubernetes: FakeKubernetes, target:
             kubernetes.set(NAME, kubernetes.maps[NAME])
 
     kubernetes.fault = meanwhile
-    assert _job(agent, [probe("p", target)])[0] == 0
+    assert agent.run_job("nightly", [probe("p", target)])[0] == 0
     assert len(_lines(kubernetes)) == 2
     assert seen
 
 
 def test_job_without_api_server_has_exit_code_3(agent: Agent, kubernetes: FakeKubernetes, target: int) -> None:
     kubernetes.fault = lambda _method, _path: (503, b"")
-    code, said = _job(agent, [probe("p", target)])
+    code, said = agent.run_job("nightly", [probe("p", target)])
     assert code == 3
     assert json.loads(said.splitlines()[-1])["event"] == "failed"
 
@@ -136,3 +124,11 @@ def test_job_keeps_labels_of_configmap() -> None:
     metadata = append_results(item, NAME, given, [summary])["metadata"]
     assert metadata["labels"] == labels | {"app": "mesh-probe", "component": "results-job"}
     assert (metadata["annotations"], metadata["resourceVersion"]) == (annotations | {"meshkit.dev/format": "1"}, "7")
+
+
+def test_job_fails_if_probes_fail_that_no_expectation_allows(agent: Agent, tmp_path: Path) -> None:
+    with responders.tls(server_context(Authority().leaf(), tmp_path), responders.stay) as port:
+        wire = probe("p", port) | {"mechanism": "tls", "target": {"host": "127.0.0.1", "port": port}}
+        code, log = agent.run_job("nightly", [wire | {"expect": ["certificate > 33%"]}])
+        assert (code, "tls_untrusted" in log) == (1, True)
+        assert agent.run_job("nightly", [wire | {"expect": ["certificate > 33%", "loss<=100%"]}])[0] == 0

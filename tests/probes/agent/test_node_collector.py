@@ -6,6 +6,7 @@ import json
 import socket
 import threading
 from contextlib import contextmanager
+from dataclasses import replace
 
 import pytest
 from bench.simulated_nodes import Network, break_node, create_nodes
@@ -150,3 +151,12 @@ def test_metrics_grow_linearly_and_name_the_node(number):
     assert of_faults
     assert all('scope="node",culprit="aks-2"' in line for line in of_faults)
     assert not any("10.0.0." in line for line in lines)
+
+
+@pytest.mark.parametrize(("expectation", "is_met"), [("loss<50%", True), ("loss<1%", False)])
+def test_metrics_have_expectations_and_no_allowed_fault(expectation, is_met):
+    results = Network(create_nodes(10), break_node("aks-2", 0.2), has_latencies=True).measure(10.0)
+    expected = {summary.series.destination: [expectation] for summary in results.summaries}
+    families = {each.name: each.points for each in node_metrics.list_families(replace(results, expected=expected))}
+    assert all(value for _, value in families["meshkit_node_expectation_met"]) == is_met
+    assert (not families["meshkit_node_fault_loss_ratio"]) == is_met
