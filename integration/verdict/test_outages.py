@@ -67,7 +67,7 @@ def repair(shop, hint):
 
 @pytest.mark.measures_time
 @pytest.mark.parametrize("name", OUTAGES)
-def test_all_views_report_outage_and_recover(shop, views, name, record_property):
+def test_all_views_report_outage_and_recover(shop, views, name, record_testsuite_property):
     breakage = OUTAGES[name]
 
     def has_cause(report):
@@ -82,7 +82,7 @@ def test_all_views_report_outage_and_recover(shop, views, name, record_property)
             conditions = dict.fromkeys(COMMANDS, has_cause) | {"check": lambda report: not report.is_healthy}
             status, *_ = call_each(lambda view: views.wait_for(view, conditions[view]), COMMANDS)
             delay_s = time.monotonic() - client.failing_since
-            record_property("delay_s", round(delay_s))
+            record_testsuite_property(f"seconds until all views reported {name}", round(delay_s))
             assert delay_s < MAX_DELAY_S + WAITING_S
             assert not alerts.is_healthy
             assert f"exposure {SERVING}/" in alerts.texts[breakage.alert]

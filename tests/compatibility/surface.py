@@ -162,7 +162,7 @@ def find_chart_names() -> Names:
 
     for path in ROOT.glob("charts/*/values.schema.json"):
         yield f"values {path.parent.name}", walk(json.loads(path.read_text("utf-8")))
-    yield "alerts", search("charts/mesh-probe/files/rules.yaml", r"alert: (\w+)")
+    yield "alerts", search("charts/mesh-probe/files/*rules.yaml", r"alert: (\w+)")
 
 
 def _find_fields() -> Names:
