@@ -52,7 +52,7 @@ def test_bench_expose_compares_exposure_with_sidecars(lab: Lab, tmp_path: Path) 
     assert figures["bytes"]["reported"] > 0
     assert min(figures["services"]["memory_mb"].values()) > 0
     assert min(figures["members"]["memory_mb"].values()) > figures["members"]["failed"] == 0
-    assert figures["commits"]["ratio"] > 0
+    assert min(figures["commits"]["ratio"], figures["status"]["ratio"]) > 0
     assert all(figures["download"][name]["ratio"] > 0 for name in ("tcp", "http", "haproxy"))
     assert min(figures["cpu"][name]["total"] for name in ("tcp", "haproxy")) > 0
     assert figures["loss"]["http"]["ratio"] > 0

@@ -95,8 +95,10 @@ class AgentResults:
 
     @property
     def count(self) -> int:
-        """Return the number of series with results."""
-        return len(self.others) + sum(map(len, self.layers.values()))
+        """Return the number of series that the agent reports."""
+        layers = {(destination, name) for destination, each in self.layers.items() for name in each}
+        unmet = {each.series for each in self.unmet if (each.series.destination, each.series.probe) not in layers}
+        return len(layers) + len(self.others.keys() | unmet)
 
     @classmethod
     def parse(cls, source: str, document: Any, now: float) -> AgentResults:

@@ -14,6 +14,7 @@ from meshkit.health.paths import MIN_FAILURES, WORKING, AgentResults, Path
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.inventory import NOT_READY, SILENT
 from meshkit.probes.nodes.node_report import NodeReport, describe_untested
+from meshkit.probes.probe import Series
 from meshkit.probes.reasons import REASONS
 
 Paths = Mapping[tuple[str, str], Path]
@@ -42,8 +43,15 @@ def _find_unmet(observation: Observation) -> Iterator[Violation]:
         )
         for source, results in _select(observation.schedules, AgentResults).items()
         for each in results.unmet
+        if not _is_failing(results, each.series)
     ]
     return _add_hint(observation, found, "results")
+
+
+def _is_failing(results: AgentResults, series: Series) -> bool:
+    """Return whether another check reports a series as failing, which explains its unmet expectations."""
+    last = results.others.get(series) or results.layers.get(series.destination, {}).get(series.probe)
+    return last is not None and last.failing >= MIN_FAILURES
 
 
 def _find_degraded(observation: Observation) -> Iterator[Violation]:
@@ -99,9 +107,9 @@ def _add_hint(observation: Observation, violations: list[Violation], command: st
 
 def _find_unreadable(observation: Observation, readings: Mapping[str, object]) -> Iterator[Violation]:
     """Yield the results that can't be read. Another check reports the clusters that are unreachable as a whole."""
-    reachable = {dc.name for dc in observation.datacenters if not dc.error}
+    unreachable = {dc.name for dc in observation.datacenters if dc.error}
     for name, each in _select(readings, Unreadable).items():
-        if name in reachable:
+        if name not in unreachable:
             yield Violation(name, each.text, hint=each.hint, verdict="skip", subject=name, since=each.since)
 
 

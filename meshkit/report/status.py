@@ -92,7 +92,8 @@ def remarks(seen: FederationState) -> Iterator[str]:
     if len(seen.links) > MAX_LINKS:
         yield f"{sum(link.healthy for link in seen.links):,} of {len(seen.links):,} links are healthy"
     subject = f"federation {seen.federation} is" if seen.federation else "the clusters are"
-    yield f"examined {seen.examined}: {subject} {_get_verdict(seen)}"
+    yield f"examined {seen.examined}"
+    yield f"{subject} {_get_verdict(seen)}"
 
 
 def describe_problems(problems: Sequence[Problem]) -> Iterator[str]:
@@ -109,8 +110,8 @@ def describe_problems(problems: Sequence[Problem]) -> Iterator[str]:
 def _get_verdict(seen: FederationState) -> str:
     if seen.healthy:
         return "healthy"
-    has_errors = any(each.severity == "error" for each in seen.problems)
-    return "not healthy" if has_errors else "not known to be healthy, because some data can't be read"
+    is_unknown = any(each.verdict == "skip" for each in seen.checks)
+    return "not healthy; a part of the state is unknown" if is_unknown else "not healthy"
 
 
 def _describe_versions(seen: FederationState) -> Iterator[str]:

@@ -11,15 +11,18 @@ from meshkit.expose.pod.status import DestinationStatus
 class FakeProxies:
     """The proxies of a fake federation, whose clusters get the Service shop/backend and the namespace web.
 
-    ``states`` replaces the state of a datacenter, and ``failures`` has why its application is unreachable. ``status``
+    ``states`` replaces the state of a datacenter, and ``refusals`` has why its application is unreachable. ``status``
     replaces fields of /status, or removes them with None. ``pages`` replaces other pages.
     integration/datapath/test_status_contract.py compares /status with that of real proxies.
     """
 
     def __init__(self, world):
         self._world = world
-        self.states, self.failures, self.status = {}, {}, {}
-        self.pages = {"/request": {"status": 200, "error": "", "seconds": 0.07}}
+        self.states, self.refusals, self.status = {}, {}, {}
+        self.pages = {
+            "/request": {"status": 200, "error": "", "seconds": 0.07},
+            "/traffic": {"clock_s": 0, "uptime_s": 0, "exports": {}, "flows": [], "served": []},
+        }
         for name, cluster in world.clusters.items():
             cluster.proxies = partial(self._answer, name)
             cluster.agents.answers = lambda: iter([b'{"end": {}}'])
@@ -54,7 +57,7 @@ class FakeProxies:
                     rtt_s=0.07,
                     detail="",
                     weight=int(name == first),
-                    failure=self.failures.get(name, ""),
+                    failure=self.refusals.get(name, ""),
                 )
                 for name in port["peers"]
             }

@@ -59,4 +59,4 @@ def test_path_is_slow_compared_with_its_history(usual_s: float | None, state: st
 @pytest.mark.parametrize("document", [None, [], {}, {"now": 0, "unhealthy": "", "columns": ["x"], "rows": [[]]}])
 def test_invalid_results_are_reported(document: Any) -> None:
     with pytest.raises(UnreachableError):
-        AgentResults.parse(document, 0.0)
+        AgentResults.parse("aks", document, 0.0)

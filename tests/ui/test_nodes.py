@@ -10,6 +10,7 @@ from fakes.federation import FakeFederation
 from meshkit.ui.nodes import NodeReader
 from meshkit.ui.overview import create_overview
 from meshkit.ui.views.clusters import cluster
+from meshkit.ui.views.parts import get_link
 from meshkit.ui.world import World
 
 LABELS = {"app": "mesh-probe", "component": "node-collector"}
@@ -42,10 +43,13 @@ def test_fault_is_a_problem_until_the_collector_is_unreadable():
     world = World(mesh.federation)
     add_collector(mesh, json.dumps(Network(create_nodes(9), break_node("aks-2", 1.0)).measure(10.0).as_json()))
     seen = read(mesh, world)
-    assert [(each.severity, each.link) for each in seen.problems if "aks-2" in each.text] == [("error", "/cluster/aks")]
+    assert [(each.severity, get_link(each, seen.clusters)) for each in seen.problems if "aks-2" in each.text] == [
+        ("error", "/cluster/aks")
+    ]
     assert "1 failing" in cluster(seen, "aks")
 
     add_collector(mesh, "[]")
     seen = read(mesh, world)
     assert not any("aks-2" in each.text for each in seen.problems)
+    assert "can't parse the response of the node collector" in [each.text for each in seen.problems]
     assert "This is the state as of" in cluster(seen, "aks")

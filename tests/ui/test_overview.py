@@ -57,7 +57,7 @@ def test_outdated_world_is_not_healthy(idle_s: float) -> None:
     clock = Clock()
     world = create_world(2, clock=clock)
     assert as_json(create_overview(world))["healthy"]
-    assert "Everything works" in overview(create_overview(world))
+    assert "Examined 2 datacenters, no exposures and 8 scheduled probes." in overview(create_overview(world))
     clock.now += idle_s
     seen = create_overview(world)
     assert not as_json(seen)["healthy"]

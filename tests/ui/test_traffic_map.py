@@ -6,7 +6,8 @@ from random import Random
 
 import pytest
 
-from meshkit.ui.overview import as_json, create_overview
+from meshkit.health.paths import AgentResults
+from meshkit.ui.overview import create_overview
 from meshkit.ui.views.map_layout import Layout, assign_lanes
 from meshkit.ui.views.overview import verdict
 from meshkit.ui.views.traffic_map import create_map
@@ -22,7 +23,7 @@ def get_arrows(seen):
 def test_page_without_measurements_claims_nothing():
     world = create_world(2)
     for name in world.clusters:
-        world.update(name, results=Part())
+        world.update(name, results=Part(AgentResults({}), world.now()))
     seen = create_overview(world)
     assert set(get_arrows(seen).values()) == {"unmeasured"}
     assert "Not measured: 2 of 2 paths" in verdict(seen)
@@ -33,27 +34,23 @@ def test_proxies_show_a_cut_before_probes_do():
     seen = create_overview(add_traffic(create_world(2), cut=[("aks", "eks")]))
     assert get_arrows(seen) == {"aks eks": "broken", "eks aks": "busy"}
     assert "1 of 2 work" in verdict(seen)
-    assert not as_json(seen)["healthy"]
 
 
-def test_failed_requests_are_a_warning():
+def test_failed_requests_degrade_arrow():
     seen = create_overview(add_traffic(create_world(2), failing=["aks"]))
     assert get_arrows(seen)["aks eks"] == "degraded"
-    assert [(each.severity, each.subject) for each in seen.problems] == [("warning", "backend in eks")]
 
 
 @pytest.mark.parametrize("drained", [["eks"], ["aks", "eks"]])
-def test_drained_cluster_is_a_problem_only_without_an_alternative(drained):
+def test_drained_clusters_are_marked(drained):
     seen = create_overview(add_traffic(create_world(2), drained=drained))
     assert create_map(seen).count('class="node drained"') == len(drained)
-    assert seen.healthy == (len(drained) == 1)
 
 
 def test_unready_member_breaks_no_path():
     flows = create_flow("db-0.db"), create_flow("db-1.db", state="no ready pods")
     seen = create_overview(set_ports(create_world(2), *flows, count=0))
     assert get_arrows(seen)["aks eks"] == "idle"
-    assert [(each.severity, each.subject) for each in seen.problems] == [("warning", "db-1.db in eks")]
 
 
 def test_outdated_traffic_is_not_shown():

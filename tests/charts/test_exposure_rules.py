@@ -1,0 +1,116 @@
+"""Test the alerting rules for exposures with promtool, on the metrics that a proxy's agent creates."""
+
+import re
+import subprocess
+
+import pytest
+import yaml
+
+from charts.rendering import CHARTS
+from linux_only import require_programs
+from meshkit.expose.pod import health
+from meshkit.expose.pod.names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
+from meshkit.expose.pod.view import View
+from meshkit.pods.inside.prometheus import format_metrics
+from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
+
+CHART = CHARTS / "mesh-probe"
+RULES = (CHART / "files" / "exposure-rules.yaml").read_text()
+EXPECTED = 'meshkit_exposure_expected{src_cluster="aks",src_namespace="front",exposure="shop/web"} 1\n'
+FLOW = '{src_cluster="aks",dst_cluster="eks",service="web",port="80"}'
+LEAF = {"ValidAfter": "1970-01-01T00:00:00Z", "ValidBefore": "1970-01-01T00:05:20Z"}
+SLICE = {
+    "metadata": {"labels": {"kubernetes.io/service-name": "db"}},
+    "addressType": "IPv4",
+    "endpoints": [{"hostname": "db-0"}, {"hostname": "db-1"}],
+}
+
+
+def to(state=READY, weight=1, failure=""):
+    return {"state": state, "weight": weight, "failure": failure}
+
+
+def scrape(imports=None, *, view=None, config=None, has_envoy=True, **status):
+    """Return the metrics of a calling proxy. ``imports`` has the destinations by hostname."""
+    imports = imports or {"web": {"eks": to()}}
+    common = {"exposure": "shop/web", "service": "web", "port": 80, "listen": 21000, "protocol": "http"}
+    ports = [common | {"key": name, "name": name} for name in imports]
+    made = View(config={"datacenter": "aks", "namespace": "front", "imports": ports} | (config or {}), **view or {})
+    page = {
+        "imports": imports,
+        "errors": {},
+        "unapplied": [],
+        "reached_limits": [],
+        "name_failures": {},
+        "outcomes": {},
+    }
+    return format_metrics(health.create_families(made, page | status if has_envoy else None, has_started=True))
+
+
+CASES = {
+    "working": (scrape(), []),
+    "drain": (scrape({"web": {"eks": to(DRAINED, 0), "gke": to()}}), []),
+    "failover": (scrape({"web": {"eks": to(UNREACHABLE, 0), "gke": to()}}), ["MeshExposureDegraded"]),
+    "refusing spare": (scrape({"web": {"eks": to(READY, 0, REFUSED), "gke": to()}}), ["MeshExposureDegraded"]),
+    "all drained": (scrape({"web": {"eks": to(DRAINED, 0)}}), ["MeshExposureDown"]),
+    "no pods": (scrape({"web": {"eks": to(NO_PODS)}}), ["MeshExposureDown"]),
+    "no Service": (scrape(view={"services": {"web": {}}}), ["MeshExposureDown"]),
+    "no DNS": (scrape(name_failures={"web": "timed out"}), ["MeshExposureDown"]),
+    "errors": (scrape(outcomes={"web": {"requests": 10, "failed": 5}}), ["MeshExposureDown"]),
+    "no Envoy": (scrape(has_envoy=False), ["MeshExposureDown", "MeshProxyTaskFailing"]),
+    "memory": (scrape(reached_limits=[MEMORY]), ["MeshExposureDown", "MeshProxyLimitReached"]),
+    "no proxies": ("", ["MeshExposureProxiesAbsent"]),
+    "one member": (scrape({"a.web": {"eks": to(NO_PODS)}, "b.web": {"eks": to()}}), ["MeshExposureMemberDown"]),
+    "all members": (scrape({"a.web": {"eks": to(NO_PODS)}}), ["MeshExposureDown", "MeshExposureMemberDown"]),
+    "new member": (
+        scrape(
+            view={"slices": [SLICE]}, config={"headless": [{"exposure": "a/db", "service": "db", "members": ["db-0"]}]}
+        ),
+        ["MeshExposureMemberMissing"],
+    ),
+    "old certificate": (scrape(view={"leaf": LEAF}), []),
+    "few errors": (
+        f"{scrape()}meshkit_traffic_requests_total{FLOW} 0+100\nmeshkit_traffic_errors_total{FLOW} 0+5\n",
+        ["MeshExposureErrors"],
+    ),
+}
+CASES["ending certificate"] = (
+    scrape(view={"leaf": LEAF | {"ValidBefore": "1970-01-01T00:03:00Z"}}),
+    ["MeshProxyCertificateEnding"],
+)
+
+
+def create_test(name, metrics, alerts):
+    points = [line.rsplit(" ", 1) for line in (EXPECTED + metrics).splitlines() if not line.startswith("#")]
+    samples = [{"labels": f'{{alertname="{alert}"}}', "value": 1} for alert in alerts]
+    query = 'group by (alertname) (ALERTS{alertstate="firing"})'
+    return {
+        "name": name,
+        "interval": "1m",
+        "input_series": [{"series": series, "values": f"{value}x10"} for series, value in points],
+        "promql_expr_test": [{"expr": query, "eval_time": "5m", "exp_samples": samples}],
+    }
+
+
+def test_rules_fire_as_expected(tmp_path):
+    require_programs("promtool")
+    thresholds = yaml.safe_load((CHART / "values.yaml").read_text())["monitoring"]["thresholds"]
+    (tmp_path / "rules.yaml").write_text(re.sub(r"@(\w+)@", lambda found: str(thresholds[found[1]]), RULES))
+    tests = [create_test(name, *case) for name, case in CASES.items()]
+    (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": tests}))
+
+    done = subprocess.run(
+        ["promtool", "test", "rules", "cases.yaml"], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_each_rule_has_a_case_in_which_it_fires():
+    assert {alert for _, alerts in CASES.values() for alert in alerts} == set(re.findall(r"alert: (\w+)", RULES))
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_reasons_are_codes_of_causes(name):
+    reasons = {*re.findall(r'reason="(\w+)"', CASES[name][0]), *health.REASONS.values()}
+    assert reasons <= {cause.code for cause in EXPOSURE_CAUSES}

@@ -1,0 +1,176 @@
+"""Test that all views of a federation in fake clusters have the same verdict and the same problems."""
+
+import json
+
+import pytest
+
+from cli import test_trace_exposures
+from cli.test_support_bundle import read_archive
+from cli.test_trace_exposures import CALLER, EXPOSE, SERVER
+from fakes.kubeconfig import write_kubeconfig
+from meshkit import Fleet
+from meshkit.backends.base.kube import Ref
+from meshkit.checks.check import Check, Violation
+from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSED
+from meshkit.health import catalog
+from meshkit.probes.agent.recent import COLUMNS
+from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
+from meshkit.ui import overview
+from meshkit.ui.watch import Intervals, Watcher
+from meshkit.ui.world import World
+
+shop = test_trace_exposures.shop
+
+KEY = "api.8080"
+SERVICE = Ref("Service", "backend", "shop")
+
+
+def read_page(world):
+    """Read each part of the page's data once, and return the overview's JSON."""
+    context = world.context()
+    data = World(context.federation)
+    watcher = Watcher(data, context, Intervals())
+
+    def read_once(_name, store, parts):
+        for part in parts:
+            store(*part)
+
+    watcher._start_thread = read_once
+    watcher.start()
+    return overview.as_json(overview.create_overview(data))
+
+
+def read_verdicts(shop, world, tmp_path):
+    """Return the verdict and the codes of the problems, after checking that all views have the same."""
+    status = shop.run("status -o json", None)
+    bundle = read_archive(shop.run(f"support-bundle --write {tmp_path}/bundle.tar.gz", None))
+    state = Fleet().mesh().status()
+    documents = (json.loads(status.out), read_page(world), json.loads(bundle["status.json"]))
+    (codes,) = {tuple(each["code"] for each in found["problems"]) for found in documents}
+    assert codes == tuple(each.code for each in state.problems)
+    verdicts = {found["healthy"] for found in documents} | {state.healthy, Fleet().mesh().check().healthy}
+    assert verdicts | {status.code == 0, shop.run("check", None).code == 0} == {state.healthy}
+    return state.healthy, list(codes)
+
+
+def set_schedule(cluster, *rows, **keys):
+    """Install a schedule whose agent reports these rows."""
+    cluster.put({"kind": "ConfigMap", "metadata": {"name": SCHEDULE_RELEASE, "namespace": "consul"}})
+    page = json.dumps({"now": 1000.0, "columns": COLUMNS, "rows": rows, "windows": [], **keys})
+    cluster.answer = lambda *_: (200, page)
+
+
+def create_row(failing):
+    return ["web.shop", "web.shop", "web", 999.0, 60, failing, failing, 940.0 * bool(failing), "refused", 0.01]
+
+
+def set_outcomes(shop, **counts):
+    shop.status = {"outcomes": {KEY: {"requests": 100, "unanswered": 0} | counts}}
+
+
+EXPOSURE_FAULTS = {
+    "import_missing": lambda shop: shop.aks.remove(Ref("Service", "api", "web")),
+    "import_unreachable": lambda shop: shop.status.update(name_failures={KEY: "can't resolve the name"}),
+    "proxies_missing": lambda shop: shop.eks.remove(Ref("Service", PROXY, "shop")),
+    "exposure_denied": lambda shop: shop.run(f"deny {CALLER} {SERVER}"),
+    "application_no_pods": lambda shop: shop.states.update(eks=NO_PODS),
+    "application_refuses": lambda shop: shop.refusals.update(eks=REFUSED),
+    "application_unreachable": lambda shop: shop.refusals.update(eks="timed out"),
+    "requests_failing": lambda shop: set_outcomes(shop, failed=20),
+}
+
+
+def test_healthy_verdict_says_what_was_examined(shop, world, tmp_path):
+    set_schedule(shop.aks, create_row(failing=0))
+    assert read_verdicts(shop, world, tmp_path)[0]
+    lines = shop.run("status").out.splitlines()
+    assert lines[-2:] == ["examined 2 datacenters, 1 exposure and 1 scheduled probe", "federation mesh is healthy"]
+
+
+@pytest.mark.parametrize("code", EXPOSURE_FAULTS)
+def test_all_views_report_broken_exposure(shop, world, tmp_path, code):
+    EXPOSURE_FAULTS[code](shop)
+    is_healthy, codes = read_verdicts(shop, world, tmp_path)
+    assert (is_healthy, codes[0]) == (False, code)
+    (listed,) = json.loads(shop.run("expose list -o json").out)
+    assert listed["problems"][0]["code"] == code
+    assert listed["states"]["eks"] != "ready"
+    assert f"hint: {listed['problems'][0]['fix']}" in shop.run("expose list").out
+    assert f"✘ shop/api: {listed['problems'][0]['text']}" in shop.run("status", 1).out
+
+
+def test_few_failed_requests_are_a_warning(shop, world, tmp_path):
+    set_outcomes(shop, failed=5)
+    is_healthy, codes = read_verdicts(shop, world, tmp_path)
+    assert is_healthy
+    assert "requests_failing" in codes
+
+
+def test_unreadable_proxies_are_unknown(shop, world, tmp_path):
+    shop.aks.proxies = lambda *_: (200, "{}")
+    assert not read_verdicts(shop, world, tmp_path)[0]
+    assert "a part of the state is unknown" in shop.run("status", 3).out
+    assert json.loads(shop.run("expose list -o json").out)[0]["states"] == {"eks": "unknown"}
+
+
+def test_silent_envoy_is_named(shop):
+    shop.aks.proxies = lambda *_: (503, "Envoy doesn't respond")
+    assert "delete pod" in shop.run("status", 1).out
+
+
+def test_hint_repairs_exposure_whose_port_has_changed(shop):
+    shop.eks.patch(SERVICE, {"spec": {"ports": [{"port": 80, "appProtocol": "http"}]}})
+    warning = "Service backend in eks/shop has port 80, but callers must use api:8080"
+    assert warning in shop.run("check").out
+    shop.aks.remove(Ref("Service", "api", "web"))
+    shop.run(Fleet().mesh().status().problems[0].fix.partition(": meshkit ")[2])
+    assert [each["port"] for each in shop.aks.find(Ref("Service", "api", "web"))["spec"]["ports"]] == [8080]
+
+    (problem,) = (each for each in Fleet().mesh().status().problems if each.code == "port_changed")
+    shop.run(f"{problem.fix.partition(': meshkit ')[2]} --yes")
+    assert Fleet().mesh().exposures()[0].ports == {80: "http"}
+    assert "has no TCP port 8080" in shop.run(f"{EXPOSE} --port 8080", 2).err
+
+
+@pytest.mark.parametrize(
+    ("failing", "keys", "code"),
+    [
+        (1, {}, ""),
+        (2, {}, "scheduled_probes_failing"),
+        (2, {"tolerated": [["web.shop", "web.shop", "web"]]}, ""),
+        (
+            0,
+            {"unmet": [dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "x") | {"since": 1}]},
+            "scheduled_expectation_unmet",
+        ),
+        (0, {"rows": None}, "scheduled_probes_failing"),
+    ],
+)
+def test_all_views_report_scheduled_probes(shop, world, tmp_path, failing, keys, code):
+    set_schedule(shop.aks, create_row(failing), **keys)
+    is_healthy, codes = read_verdicts(shop, world, tmp_path)
+    assert is_healthy == (not code)
+    assert [each for each in codes if each.startswith("scheduled")] == ([code] if code else [])
+
+
+def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
+    new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Violation("aks", "the fact is wrong")])
+    monkeypatch.setattr(catalog, "CHECKS", (*catalog.CHECKS, new))
+    is_healthy, codes = read_verdicts(shop, world, tmp_path)
+    assert (is_healthy, codes[0]) == (False, "new")
+
+
+def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):
+    write_kubeconfig(world, tmp_path)
+    command = "status --context aks --no-mesh -n consul"
+    assert "examined 1 cluster and no scheduled probes\nthe clusters are healthy" in shop.run(command).out
+    set_schedule(shop.aks, create_row(failing=12))
+    lines = shop.run(command, 1).out.splitlines()
+    assert lines[-4:] == [
+        "✘ aks → web.shop: probe web fails (connection refused)",
+        "    hint: show the recent results: meshkit probe results --context aks -n consul --no-mesh",
+        "examined 1 cluster and 1 scheduled probe",
+        "the clusters are not healthy",
+    ]
+    assert not Fleet().status(contexts=["aks"], namespace="consul").healthy
+    assert "remove --federation" in shop.run("status --federation mesh --no-mesh", 2).err
