@@ -14,7 +14,7 @@ from meshkit.consul.names import probe_service
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.health import exposures, reader
-from meshkit.health.catalog import CHECKS
+from meshkit.health.catalog import select_checks
 from meshkit.health.evaluator import evaluate
 from meshkit.health.observation import Observation
 from meshkit.model.federation import Datacenter
@@ -83,7 +83,7 @@ def _trace(context: Context, route: ServicePath) -> Diagnosis:
 
 def _run_checks(observation: Observation) -> Iterator[Checked]:
     """Yield the results of the checks. Leave out those of exposures, whose issues the report lists one by one."""
-    codes = {check.code: check.codes for check in CHECKS}
+    codes = {check.code: check.codes for check in select_checks(observation)}
     for result in evaluate(observation).checks:
         if result.category != exposures.CATEGORY:
             yield Checked(result, codes[result.code])

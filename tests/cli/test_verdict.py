@@ -28,7 +28,7 @@ SERVICE = Ref("Service", "backend", "shop")
 def read_page(world):
     """Read each part of the page's data once, and return the overview's JSON."""
     context = world.context()
-    data = World(context.federation)
+    data = World(context.federation, lambda: context.clock.now().timestamp())
     watcher = Watcher(data, context, Intervals())
 
     def read_once(_name, store, parts):
@@ -46,11 +46,11 @@ def read_verdicts(shop, world, tmp_path):
     bundle = read_archive(shop.run(f"support-bundle --write {tmp_path}/bundle.tar.gz", None))
     state = Fleet().mesh().status()
     documents = (json.loads(status.out), read_page(world), json.loads(bundle["status.json"]))
-    (codes,) = {tuple(each["code"] for each in found["problems"]) for found in documents}
-    assert codes == tuple(each.code for each in state.problems)
+    codes = [each.code for each in state.problems]
+    assert [[each["code"] for each in found["problems"]] for found in documents] == [codes] * len(documents)
     verdicts = {found["healthy"] for found in documents} | {state.healthy, Fleet().mesh().check().healthy}
     assert verdicts | {status.code == 0, shop.run("check", None).code == 0} == {state.healthy}
-    return state.healthy, list(codes)
+    return state.healthy, codes
 
 
 def set_schedule(cluster, *rows, **keys):
@@ -167,7 +167,7 @@ def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):
     set_schedule(shop.aks, create_row(failing=12))
     lines = shop.run(command, 1).out.splitlines()
     assert lines[-4:] == [
-        "✘ aks → web.shop: probe web fails (connection refused)",
+        "✘ aks → web.shop: probe web fails (the target or a firewall refused the connection or packet)",
         "    hint: show the recent results: meshkit probe results --context aks -n consul --no-mesh",
         "examined 1 cluster and 1 scheduled probe",
         "the clusters are not healthy",
