@@ -181,7 +181,12 @@ def _find_names(folder: str, pattern: str) -> set[str]:
 @pytest.mark.parametrize(
     ("page", "folder", "pattern"),
     [
-        ("metrics", "meshkit/probes/agent", r"meshkit_(?!traffic_)[a-z_]+|probe_success|probe_duration_seconds"),
+        (
+            "metrics",
+            "meshkit/probes/agent",
+            r"meshkit_(?!traffic_|proxy_|exposure_[^e])[a-z_]+|probe_success|probe_duration_seconds",
+        ),
+        ("metrics", "meshkit/expose/pod", r"meshkit_(?:proxy_|exposure_[^e]|traffic_state)[a-z_]*"),
         ("environment", "meshkit", r"MESHKIT_(?!LAB_CLUSTER)[A-Z_]+"),
     ],
 )

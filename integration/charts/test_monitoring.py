@@ -38,7 +38,7 @@ def test_service_monitor_replaces_annotations() -> None:
     manifests = render("mesh-probe", monitored())
 
     (endpoint,) = find(manifests, "ServiceMonitor", "mesh-probe")["spec"]["endpoints"]
-    assert endpoint == {"port": "agent", "path": "/metrics", "interval": "30s"}
+    assert endpoint == {"port": "agent", "path": "/metrics", "interval": "30s", "honorLabels": True}
     service = find(manifests, "Service", "mesh-probe")
     assert "agent" in [port["name"] for port in service["spec"]["ports"]]
     selector = find(manifests, "ServiceMonitor", "mesh-probe")["spec"]["selector"]["matchLabels"]

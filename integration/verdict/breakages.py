@@ -149,8 +149,11 @@ def dns_down(shop):
 
 
 @add(OUTAGES, "import_unreachable", call="redis")
-def policy_of_proxies_admits_nothing(shop):
-    with changed(shop, shop.near, CALLING, f"networkpolicy/{PROXY}", {"spec": {"ingress": [{"ports": [{"port": 1}]}]}}):
+def policy_of_proxies_admits_no_callers(shop):
+    rules = shop.read(shop.near, CALLING, f"networkpolicy/{PROXY}")["spec"]["ingress"]
+    with changed(
+        shop, shop.near, CALLING, f"networkpolicy/{PROXY}", {"spec": {"ingress": [r for r in rules if "ports" in r]}}
+    ):
         yield
 
 
@@ -183,7 +186,7 @@ def proxies_start_without_their_secret(shop):
     wait_for_proxies(shop)
 
 
-@add(OUTAGES, "proxies_envoy_silent")
+@add(OUTAGES, "proxies_envoy_silent", alert=ABSENT)  # the scrapes end before the agents give up
 def envoys_hang(shop):
     envoys = [envoy_of(each["status"]["podIP"]) for each in list_proxies(shop)]
     for pid in envoys:

@@ -28,9 +28,9 @@ server {{ listen 8080; location / {{ return 200 "hello"; }} location /ready {{ r
 server {{ listen 8081; return 500; }} server {{ listen 8082; return 444; }} }}
 END
 redis-server --protected-mode no --save '' &
-nc -lk -p 8083 -e sleep 20 &
-nc -lk -p 8084 -e sh -c 'echo SSH-2.0-test; sleep 5' &
-nc -lk -p 8085 -e printf '{MYSQL_ERROR}' &
+nc -ll -p 8083 -e sleep 20 &
+nc -ll -p 8084 -e sh -c 'echo SSH-2.0-test; sleep 5' &
+nc -ll -p 8085 -e printf '{MYSQL_ERROR}' &
 nginx -e stderr -c /tmp/nginx.conf; wait"""
 REDIS = "cd /tmp; exec redis-server --protected-mode no --save ''"
 SERVICES = {

@@ -13,7 +13,8 @@ import meshkit
 from meshkit.errors import DeadlineError
 from meshkit.lab.waiting import wait_until
 
-LONGEST_S = 180.0
+LONGEST_S = 240.0
+"""Consul can need minutes to recover from a cut link."""
 
 
 @dataclass(frozen=True)
@@ -51,7 +52,7 @@ class Views:
         """Return the alerts about exposures and proxies. Only a critical one makes the report unhealthy."""
         alerts = [each for monitor in self._monitors for each in monitor.list_alerts("quick")]
         firing = [each for each in alerts if each["state"] == "firing"]
-        texts = {each["labels"]["alertname"]: " ".join(each["annotations"].values()) for each in firing}
+        texts = {each["labels"]["alertname"]: "\n".join(each["annotations"].values()) for each in firing}
         return Report(all(each["labels"]["severity"] != "critical" for each in firing), frozenset(texts), texts)
 
     def read_page(self):

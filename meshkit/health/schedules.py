@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TypeVar
@@ -100,8 +99,8 @@ def _add_hint(observation: Observation, violations: list[Violation], command: st
     for each in violations:
         hint = f"show the recent results: meshkit probe {words}"
         if each.destination and observation.federation:
-            ends = (f"{name}/{probe_service(name)}" for name in (each.datacenter, each.destination))
-            hint = f"find the broken hop: meshkit trace {shlex.join(ends)}"
+            source, destination = (f"{name}/{probe_service(name)}" for name in (each.datacenter, each.destination))
+            hint = f"find the broken hop: meshkit trace {source} {destination}"
         yield replace(each, hint=hint)
 
 

@@ -8,7 +8,6 @@ from dataclasses import replace
 from meshkit.errors import MeshkitError
 from meshkit.federation import shared_state
 from meshkit.federation.context import Context
-from meshkit.model.exposure import Exposure
 from meshkit.trace.exposed.collect.gather import examine_exposures
 from meshkit.trace.exposed.summary import ExposureSummary
 
@@ -31,13 +30,7 @@ class ExposureReader:
         with suppress(MeshkitError):
             if copy := shared_state.read(self._context.kube[dc.name], dc.namespace):
                 stored = copy.identity.federation
-                known = {each.name for each in self._clusters}
-                exposures = [each for each in stored.exposures if _is_within(each, known)]
-                federation = replace(self._context.federation, exposures=tuple(exposures), proxies=stored.proxies)
+                federation = replace(self._context.federation, exposures=stored.exposures, proxies=stored.proxies)
                 self._context = replace(self._context, federation=federation)
                 return
         self._clusters = [*self._clusters[1:], dc]
-
-
-def _is_within(exposure: Exposure, datacenters: set[str]) -> bool:
-    return all(place.datacenter in datacenters for place in (*exposure.servers, *exposure.callers))

@@ -12,7 +12,7 @@ from fakes.definitions import DEFINITION, definition
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from fakes.proxies import FakeProxies
-from meshkit.api import backups, digits, federations, removals, statuses
+from meshkit.api import backups, digits, federations, health, removals
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import MeshkitError
 from meshkit.events import Message, Note, ignore
@@ -178,13 +178,13 @@ def test_restore_names_replaced_data_before_it_asks(mesh: FakeFederation, monkey
 
 
 def test_status_reports_unfinished_rotations(mesh: FakeFederation) -> None:
-    assert statuses.read(mesh.context()).unfinished_rotations == ()
+    assert health.read_status(mesh.context()).unfinished_rotations == ()
     state = mesh.state
     state.save_secrets(state.secrets().prepare([GOSSIP, "probe"]))
     steps = catalog.get_steps(mesh.federation, ["ca"])
     runner.run(mesh.context(), [step for step in steps if step.name == "trust"])
 
-    seen = statuses.read(mesh.context())
+    seen = health.read_status(mesh.context())
 
     assert status.as_json(seen)["unfinished_rotations"] == ["gossip-key", "tokens", "ca"]
-    assert list(status.remarks(seen))[-2].endswith("run: meshkit rotate gossip-key tokens ca --federation mesh")
+    assert list(status.remarks(seen))[-3].endswith("run: meshkit rotate gossip-key tokens ca --federation mesh")

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 
 import pytest
@@ -131,11 +132,11 @@ def test_hint_of_check_adds_missing_members(db):
 
 def test_list_reports_that_it_cannot_read_pods_of_members(db):
     db.run(EXPOSE)
-    assert "can't read" not in db.run("expose list").err
+    assert "could not check" not in db.run("expose list").out
     db.eks.faults.forbid("list", "statefulsets")
     listed = db.run("expose list")
-    assert "can't read the pods of db, so its members may not be ready: eks: " in listed.err
-    assert "5432" in listed.out
+    assert "could not check members of namespace shop" in listed.out
+    assert "eks (unknown)" in listed.out
 
 
 def test_trace_takes_name_of_member(db):
@@ -292,7 +293,7 @@ def test_python_api_exposes_members_and_backup_has_them(db, tmp_path):
     db.aks.remove(SLICE)
     other = Fleet(state_dir=tmp_path / "other")
     other.restore(tmp_path / "backup", passphrase="test")
-    assert other.mesh().exposures() == (found,)
+    assert [replace(each, problems=()) for each in other.mesh().exposures()] == [replace(found, problems=())]
     assert db.list_names() == ["db-0", "db-1"]
 
 

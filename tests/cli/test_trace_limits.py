@@ -3,8 +3,7 @@
 import pytest
 
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
-from meshkit.expose.pod.names import CLOSED, MEMORY
-from meshkit.trace.exposed.evidence import REFUSED
+from meshkit.expose.pod.names import CLOSED, MEMORY, REFUSED
 
 # ruff: noqa: F811 - the fixture
 

@@ -6,7 +6,7 @@ import pytest
 
 from cli import test_trace_exposures
 from cli.test_support_bundle import read_archive
-from cli.test_trace_exposures import CALLER, EXPOSE, SERVER
+from cli.test_trace_exposures import CALLER, EXPOSE, POD, SERVER
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
 from meshkit.backends.base.kube import Ref
@@ -15,6 +15,7 @@ from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSED
 from meshkit.health import catalog
 from meshkit.probes.agent.recent import COLUMNS
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
+from meshkit.trace.exposed.collect.gather import examine_exposures
 from meshkit.ui import overview
 from meshkit.ui.watch import Intervals, Watcher
 from meshkit.ui.world import World
@@ -68,14 +69,18 @@ def set_outcomes(shop, **counts):
     shop.status = {"outcomes": {KEY: {"requests": 100, "unanswered": 0} | counts}}
 
 
+def fail_connections(shop, reason):
+    shop.refusals["eks"] = shop.failures[POD] = reason
+
+
 EXPOSURE_FAULTS = {
     "import_missing": lambda shop: shop.aks.remove(Ref("Service", "api", "web")),
     "import_unreachable": lambda shop: shop.status.update(name_failures={KEY: "can't resolve the name"}),
     "proxies_missing": lambda shop: shop.eks.remove(Ref("Service", PROXY, "shop")),
     "exposure_denied": lambda shop: shop.run(f"deny {CALLER} {SERVER}"),
     "application_no_pods": lambda shop: shop.states.update(eks=NO_PODS),
-    "application_refuses": lambda shop: shop.refusals.update(eks=REFUSED),
-    "application_unreachable": lambda shop: shop.refusals.update(eks="timed out"),
+    "application_refuses": lambda shop: fail_connections(shop, REFUSED),
+    "application_unreachable": lambda shop: fail_connections(shop, "timed out"),
     "requests_failing": lambda shop: set_outcomes(shop, failed=20),
 }
 
@@ -111,6 +116,13 @@ def test_unreadable_proxies_are_unknown(shop, world, tmp_path):
     assert not read_verdicts(shop, world, tmp_path)[0]
     assert "a part of the state is unknown" in shop.run("status", 3).out
     assert json.loads(shop.run("expose list -o json").out)[0]["states"] == {"eks": "unknown"}
+
+
+def test_exposures_in_datacenters_without_context_are_unknown(shop, world):
+    context = world.context()
+    found = examine_exposures(context.limit_to(context.get_cluster("aks")))
+    assert (found.issues, list(found.unavailable)) == ((), ["exposures in eks"])
+    assert shop.run("status").code == 0
 
 
 def test_silent_envoy_is_named(shop):

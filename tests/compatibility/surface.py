@@ -56,7 +56,7 @@ DOCUMENTS = {
     "trace": "report/trace.py trace/result.py:HopResult",
     "traffic": "report/traffic.py",
     "upgrade": "report/upgrade.py",
-    "/api/overview": "ui/overview.py:as_json",
+    "/api/overview": "ui/overview.py:as_json report/status.py:problem_as_json",
     "/health": "probes/agent/pages.py:health",
     "/recent": "probes/agent/pages.py:recent probes/agent/recent.py:COLUMNS",
     "/results": "probes/agent/pages.py:_results probes/summary.py:as_json probes/probe.py:Series",

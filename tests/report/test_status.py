@@ -13,11 +13,13 @@ from fakes.clock import START
 from meshkit.cli import console
 from meshkit.model.federation import (
     CertificateState,
+    CheckResult,
     ConsulState,
     DatacenterState,
     FederationState,
     GatewayState,
     LinkState,
+    Problem,
     ServerState,
 )
 from meshkit.report import status
@@ -39,12 +41,20 @@ AKS = DatacenterState(
     consul=CONSUL,
 )
 EKS = DatacenterState("eks", "arn:aws:eks:eu-west-1:1:cluster/prod", primary=False, error="eks: no answer")
-HEALTHY = FederationState("mesh", START, (AKS,), ())
+PASSED = CheckResult("clusters", "all API servers are reachable", "pass", "", "")
+HEALTHY = FederationState("mesh", START, (AKS,), (), checks=(PASSED,), examined="1 datacenter and no exposures")
 BROKEN = FederationState(
     "mesh",
     START,
     (replace(AKS, drift=("Secret meshkit-gossip: missing or changed",)), EKS),
     (LinkState("aks", "eks", healthy=False, reason="eks: no answer"), LinkState("eks", "aks", healthy=True)),
+    checks=(replace(PASSED, verdict="skip"),),
+    problems=(
+        Problem("error", "shop/web", "aks/shop has no Service web", "restore the Service: meshkit federate"),
+        Problem("unknown", "eks", "eks: no answer"),
+        Problem("warning", "clusters", "aks: Secret meshkit-gossip: missing or changed", category="clusters"),
+    ),
+    examined="2 datacenters and 1 exposure",
 )
 
 
@@ -60,21 +70,11 @@ def test_json_keys() -> None:
 
 
 @pytest.mark.parametrize(
-    ("change", "healthy"),
-    [
-        pytest.param({}, True, id="healthy"),
-        pytest.param({"error": "no answer"}, False, id="cluster unreachable"),
-        pytest.param({"consul": None}, False, id="Consul unreachable"),
-        pytest.param({"consul": replace(CONSUL, leader="")}, False, id="no leader"),
-        pytest.param({"servers": ()}, False, id="no server"),
-        pytest.param({"servers": (replace(SERVERS[0], healthy=False),)}, False, id="server not ready"),
-        pytest.param({"gateway": GatewayState("x", 443, 1, 2)}, False, id="gateway not ready"),
-        pytest.param({"gateway": GatewayState("x", 443, 0, 0)}, False, id="no gateway"),
-        pytest.param({"drift": ("x",)}, True, id="drift"),
-    ],
+    ("verdicts", "healthy"), [([], False), (["pass", "warn"], True), (["pass", "skip"], False), (["fail"], False)]
 )
-def test_healthy_requires_every_part(change: dict[str, object], *, healthy: bool) -> None:
-    assert status.as_json(replace(HEALTHY, datacenters=(replace(AKS, **change),)))["healthy"] is healthy
+def test_healthy_requires_that_all_checks_ran_without_errors(verdicts, healthy):
+    checks = tuple(replace(PASSED, verdict=verdict) for verdict in verdicts)
+    assert status.as_json(replace(HEALTHY, checks=checks))["healthy"] is healthy
 
 
 @pytest.mark.parametrize(

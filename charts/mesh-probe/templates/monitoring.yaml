@@ -11,7 +11,8 @@ spec:
   selector:
     matchLabels: {{- include "probe.selector" $ | nindent 6 }}
   endpoints:
-    - {port: agent, path: /metrics, interval: {{ .intervalSeconds }}s}
+    # The operator would replace the probes' label "service" with the name of this Service.
+    - {port: agent, path: /metrics, interval: {{ .intervalSeconds }}s, honorLabels: true}
 ---
 {{- end }}
 {{- end }}

@@ -11,7 +11,7 @@ from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.expose import proxy_status
 from meshkit.expose.pod.names import UNREACHABLE
-from meshkit.expose.proxy_config import get_identity
+from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.trace.evidence import DataSource
@@ -49,11 +49,18 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], url_path: str) -
 def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
     """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
     found = read_paths(context)
-    return summary.summarize(_connect_to_applications(context, found) if deep else found)
+    examined = summary.summarize(_connect_to_applications(context, found) if deep else found)
+    used = {place.datacenter for place in find_places(context.federation.exposures)}
+    missing = used - {dc.name for dc in context.clusters}
+    why = "this command doesn't read that datacenter"
+    return replace(
+        examined, unavailable={**examined.unavailable, **{f"exposures in {name}": why for name in sorted(missing)}}
+    )
 
 
 def read_paths(context: Context) -> Paths:
     """Read the path from each calling namespace to each exposed port in each serving datacenter."""
+    known = {dc.name for dc in context.clusters}  # some commands leave out datacenters without a context
     paths = [
         ExposedPath(exposure=each, port=port, origin=caller, caller=caller, server=server)
         for exposure in context.federation.exposures
@@ -61,6 +68,7 @@ def read_paths(context: Context) -> Paths:
         for port in each.ports
         for caller in each.callers
         for server in each.servers
+        if {caller.datacenter, server.datacenter} <= known
     ]
     return _read_gateways(context, _read(context, paths))
 
