@@ -102,7 +102,7 @@ class ClusterWatcher:
             results = "results", every.results_s, partial(self._read_results, dc)
             history = "history", every.history_s, partial(self._read_history, dc)
             state = "state", every.state_s, partial(self._read_state, dc)
-            latest = [results, ("releases", every.results_s, partial(reader.read_releases, self._context, dc))]
+            latest: Parts = [results, ("releases", every.results_s, partial(reader.read_releases, self._context, dc))]
             # The history of groups depends on the clusters' state. Reading the state can take 10 s, which must not
             # delay the results.
             nodes = "nodes", 2 * every.results_s, NodeReader(self._context, dc, self._world.now, every.state_s).read

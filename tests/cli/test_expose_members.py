@@ -135,7 +135,7 @@ def test_list_reports_that_it_cannot_read_pods_of_members(db):
     assert "could not check" not in db.run("expose list").out
     db.eks.faults.forbid("list", "statefulsets")
     listed = db.run("expose list")
-    assert "could not check members of namespace shop" in listed.out
+    assert "cannot list resource statefulsets" in listed.out
     assert "eks (unknown)" in listed.out
 
 

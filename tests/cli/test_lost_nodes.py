@@ -67,7 +67,7 @@ def test_status_names_zone_and_keeps_links_healthy(aks, meshkit, ago_s):
     assert [each["healthy"] for each in here["servers"]] == [False, True, True]
     assert here["gateway"]["ready"] == 1
     assert all(link["healthy"] for link in found["links"])
-    assert f"! {LOST} (pods: consul-mesh-gateway-" in meshkit("status").out
+    assert f"✘ {LOST} (pods: consul-mesh-gateway-" in meshkit("status").out
 
 
 @PERIODS

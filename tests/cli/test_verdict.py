@@ -119,10 +119,10 @@ def test_unreadable_proxies_are_unknown(shop, world, tmp_path):
 
 
 def test_exposures_in_datacenters_without_context_are_unknown(shop, world):
+    assert shop.run("status").code == 0
     context = world.context()
     found = examine_exposures(context.limit_to(context.get_cluster("aks")))
     assert (found.issues, list(found.unavailable)) == ((), ["exposures in eks"])
-    assert shop.run("status").code == 0
 
 
 def test_silent_envoy_is_named(shop):
@@ -144,22 +144,21 @@ def test_hint_repairs_exposure_whose_port_has_changed(shop):
     assert "has no TCP port 8080" in shop.run(f"{EXPOSE} --port 8080", 2).err
 
 
+UNMET = dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "text") | {"since": 1}
+
+
 @pytest.mark.parametrize(
-    ("failing", "keys", "code"),
+    ("page", "code"),
     [
-        (1, {}, ""),
-        (2, {}, "scheduled_probes_failing"),
-        (2, {"tolerated": [["web.shop", "web.shop", "web"]]}, ""),
-        (
-            0,
-            {"unmet": [dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "x") | {"since": 1}]},
-            "scheduled_expectation_unmet",
-        ),
-        (0, {"rows": None}, "scheduled_probes_failing"),
+        ({"rows": [create_row(failing=1)]}, ""),
+        ({"rows": [create_row(failing=2)]}, "scheduled_probes_failing"),
+        ({"rows": [create_row(failing=2)], "tolerated": [["web.shop", "web.shop", "web"]]}, ""),
+        ({"unmet": [UNMET]}, "scheduled_expectation_unmet"),
+        ({"rows": None}, "scheduled_probes_failing"),
     ],
 )
-def test_all_views_report_scheduled_probes(shop, world, tmp_path, failing, keys, code):
-    set_schedule(shop.aks, create_row(failing), **keys)
+def test_all_views_report_scheduled_probes(shop, world, tmp_path, page, code):
+    set_schedule(shop.aks, **page)
     is_healthy, codes = read_verdicts(shop, world, tmp_path)
     assert is_healthy == (not code)
     assert [each for each in codes if each.startswith("scheduled")] == ([code] if code else [])

@@ -19,7 +19,7 @@ def server(monkeypatch):
     monkeypatch.setattr(hosts, "PATIENT_S", 0.01)
     with socket.socket() as made:
         made.bind(("127.0.0.1", 0))
-        made.setblocking(False)
+        made.settimeout(0)
         yield made
 
 
