@@ -148,13 +148,12 @@ def dns_down(shop):
         yield
 
 
-@add(OUTAGES, "import_unreachable", call="redis")
+@add(OUTAGES, "import_unreachable", call="redis", is_repaired=True)
 def policy_of_proxies_admits_no_callers(shop):
     rules = shop.read(shop.near, CALLING, f"networkpolicy/{PROXY}")["spec"]["ingress"]
-    with changed(
-        shop, shop.near, CALLING, f"networkpolicy/{PROXY}", {"spec": {"ingress": [r for r in rules if "ports" in r]}}
-    ):
-        yield
+    with_ports = [rule for rule in rules if "ports" in rule]
+    shop.patch(shop.near, CALLING, f"networkpolicy/{PROXY}", {"spec": {"ingress": with_ports}})
+    yield
 
 
 # The proxies

@@ -79,3 +79,6 @@ FAILURE = "{}.failure"
 """Among the states that a proxy reports to others: the key for why it can't connect to a port's application."""
 
 REFUSED = "Connection refused"
+
+NOT_ADMITTED = "a proxy doesn't accept connections from its namespace: "
+"""The start of the failure of a name whose proxies can't reach each other. The connection's error follows."""

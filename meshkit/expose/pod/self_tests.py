@@ -14,7 +14,7 @@ from contextlib import suppress
 from functools import partial
 
 from meshkit.expose.pod import hosts
-from meshkit.expose.pod.names import AGENT_PORT, PROXY, READY
+from meshkit.expose.pod.names import AGENT_PORT, NOT_ADMITTED, PROXY, READY
 from meshkit.expose.pod.view import Address, Export, Import, View
 
 PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
@@ -79,7 +79,7 @@ class NameTester:
         """Test the NetworkPolicy's rule for callers, because a connection through a Service may stay in this pod."""
         pods = self._view.find_proxies()[:MAX_ADDRESSES]
         why = next(filter(None, (_connect((address, AGENT_PORT), may_greet=False) for address, _ in pods)), "")
-        return why and f"a proxy's pod doesn't accept connections ({why})"
+        return why and f"{NOT_ADMITTED}{why}"
 
 
 class ApplicationTester:

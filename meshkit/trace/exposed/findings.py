@@ -47,10 +47,11 @@ def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     reasons = [*shared, *(each for each in own if each.code in EXPLAIN_SILENCE)]
     if any(each.severity in ("error", "suspected") for each in reasons):
         own = [each for each in own if each.code != NO_RESPONSE]
-    if any(each.severity in ("error", "suspected") and each.code not in SYMPTOMS for each in (*own, *shared)):
-        own = [each for each in own if each.code not in SYMPTOMS]
     named = {each.datacenter for each in shared if each.code == NODE_LOST}
     lost = [each for each in _find_lost_nodes(evidence) if each.datacenter not in named]
+    errors = [each for each in (*own, *shared) if each.severity in ("error", "suspected")]
+    if lost or named or any(each.code not in SYMPTOMS for each in errors):
+        own = [each for each in own if each.code not in SYMPTOMS]
     return list(dict.fromkeys([*lost, *own, *shared]))
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.expose import members
-from meshkit.expose.pod.names import DRAINED, MESH_PORT, PROXY
+from meshkit.expose.pod.names import DRAINED, MESH_PORT, NOT_ADMITTED, PROXY
 from meshkit.expose.proxy_config import get_identity, get_import_name
 from meshkit.expose.proxy_objects import POD_LABELS, is_own
 from meshkit.kubernetes import get_value
@@ -138,8 +138,11 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
 def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
     path = evidence.path
     reported = (page.get("name_failures", {}).get(path.key) for page in evidence.source.serving.values())
-    result = evidence.entrance or next(filter(None, reported), CONNECTED)
-    if result != CONNECTED:
+    failure = next(filter(None, reported), CONNECTED)
+    if failure.startswith(NOT_ADMITTED):
+        fix = "check the network between the nodes, or restore the proxies' NetworkPolicy: {restore}"
+        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {failure}", fix=fix)
+    elif (result := evidence.entrance or failure) != CONNECTED:
         yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {result}")
 
 
