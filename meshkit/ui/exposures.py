@@ -12,25 +12,15 @@ from meshkit.trace.exposed.collect.gather import examine_exposures
 from meshkit.trace.exposed.summary import ExposureSummary
 
 
-class ExposureReader:
-    """Reads the desired state from the first cluster that has it, and then all proxies."""
+def read_exposures(context: Context) -> ExposureSummary:
+    """Update the state from the clusters, and return the current issues of all exposures.
 
-    def __init__(self, context: Context) -> None:
-        self._context = context
-        self._clusters = sorted(context.clusters, key=lambda dc: not dc.primary)
-
-    def read(self) -> ExposureSummary:
-        """Return the current issues of all exposures."""
-        self._update_desired_state()
-        return examine_exposures(self._context)
-
-    def _update_desired_state(self) -> None:
-        """Ask one cluster. If that fails, keep the last known exposures, and ask another cluster the next time."""
-        dc = self._clusters[0]
-        with suppress(MeshkitError):
-            if copy := shared_state.read(self._context.kube[dc.name], dc.namespace):
-                stored = copy.identity.federation
-                federation = replace(self._context.federation, exposures=stored.exposures, proxies=stored.proxies)
-                self._context = replace(self._context, federation=federation)
-                return
-        self._clusters = [*self._clusters[1:], dc]
+    The update also gives the page's other threads the new token and CA after a rotation.
+    """
+    if known := context.state.identity():
+        with suppress(MeshkitError):  # keep the last known state
+            shown = replace(known, federation=context.federation)
+            shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
+    stored = current.federation if (current := context.state.identity()) else context.federation
+    federation = replace(context.federation, exposures=stored.exposures, proxies=stored.proxies)
+    return examine_exposures(replace(context, federation=federation))

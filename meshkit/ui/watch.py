@@ -33,7 +33,7 @@ from meshkit.probes.summary import Summary
 from meshkit.trace.mesh import catalog
 from meshkit.trace.mesh.evidence import Instance
 from meshkit.ui.events import Event, parse_revision, parse_warning
-from meshkit.ui.exposures import ExposureReader
+from meshkit.ui.exposures import read_exposures
 from meshkit.ui.history import DAY_S, History
 from meshkit.ui.nodes import NodeReader
 from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
@@ -270,7 +270,7 @@ class Watcher(ClusterWatcher):
 
     def start(self) -> None:
         """Start all threads, and one for the exposures."""
-        exposures = "exposures", 2 * self._intervals.results_s, ExposureReader(self._context).read
+        exposures = "exposures", 2 * self._intervals.results_s, partial(read_exposures, self._context)
         self._start_thread("exposures", lambda _, *part: self._world.read_exposures(*part), [exposures])
         super().start()
 

@@ -11,7 +11,10 @@ from meshkit.expose.pod.counters import GRPC_ERRORS
 from meshkit.expose.pod.status import Outcomes
 from meshkit.expose.pod.view import Import
 
-PATTERN = r"^cluster\.(to|overflow)\..*\.(upstream_rq_(total|completed|5xx|tx_reset|cancelled)|grpc\.\w+)$"
+PATTERN = (
+    r"^cluster\.(to|overflow)\..*\."
+    r"(upstream_rq_(total|completed|5xx|tx_reset|cancelled)|upstream_cx_destroy_with_active_rq|grpc\.\w+)$"
+)
 
 UNIMPLEMENTED = 12
 """This gRPC status is no failure here, because servers without a health service return it to a trace."""
@@ -62,7 +65,8 @@ class PortHistory:
                 started=started + cancelled,
                 answered=count("upstream_rq_completed"),
                 failed=max(count("upstream_rq_5xx"), count(*grpc_errors)),
-                abandoned=count("upstream_rq_tx_reset") + cancelled,
+                # Envoy resets an HTTP/2 stream, but closes an HTTP/1.1 connection.
+                abandoned=count("upstream_rq_tx_reset", "upstream_cx_destroy_with_active_rq") + cancelled,
             )
         self._periods = (period, *(each for each in self._periods if now - each.ended < MAX_PERIOD_S))
 
