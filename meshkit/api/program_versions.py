@@ -12,11 +12,12 @@ from meshkit.backends.base.kube import Ref
 from meshkit.expose import proxy_config, proxy_objects
 from meshkit.expose.pod.names import PROXY
 from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import Call, call_all
+from meshkit.fleet.concurrent_calls import MAX_CALLS, Call, call_all
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter, ProgramState
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
+CALLS_PER_CLUSTER = 2
 FIRST_VERSION = "0.1.0"
 """The version of proxies without an annotation."""
 
@@ -30,7 +31,8 @@ def read(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple
         calls[dc.name, PROBE_RELEASE, dc.namespace] = partial(_read_agent, context, dc)
         for place in proxy_config.find_places(context.federation.exposures, dc.name):
             calls[dc.name, PROXY, place.namespace] = partial(_read_proxies, context, dc, place.namespace)
-    results, _ = call_all(calls)
+    # Each simultaneous request needs its own TLS handshake, and the other reads of the status take longer anyway.
+    results, _ = call_all(calls, limit=min(MAX_CALLS, CALLS_PER_CLUSTER * len(programs)))
     for (datacenter, _, _), program in results.items():
         if program:
             programs[datacenter] += (program,)

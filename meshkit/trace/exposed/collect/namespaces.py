@@ -20,6 +20,7 @@ from meshkit.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELE
 from meshkit.federation import node_loss
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all, call_each
+from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.lost_pods import list_lost_nodes
 from meshkit.kubernetes import get_value, kubectl
 from meshkit.model.exposure import Exposure, Place
@@ -42,19 +43,29 @@ PROGRAM = Program(
 )
 
 
+class _ClusterReads:
+    """Reads what all namespaces of a cluster share, only once. The argument of each function is the datacenter."""
+
+    def __init__(self, context: Context) -> None:
+        self.lost_nodes = Once(partial(_find_lost_nodes, context))
+        self.intentions = Once(lambda name: context.consul(name).config_entries(INTENTIONS))
+        self.time = Once(lambda name: context.kube[name].clock())
+
+
 def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxies]:
     """Return the proxies of each namespace. Errors are part of the result."""
-    found = call_each(partial(_read_place, context), sorted(set(places)), limit=CONCURRENT_PLACES)
+    read = partial(_read_place, context, _ClusterReads(context))
+    found = call_each(read, sorted(set(places)), limit=CONCURRENT_PLACES)
     return {each.place: each for each in found}
 
 
-def _read_place(context: Context, place: Place) -> Proxies:
+def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxies:
     dc = context.get_cluster(place.datacenter)
     empty = Proxies(place, dc.context, proxy_config.create_config(context.federation, dc, place))
-    calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, empty)}
-    calls["nodes"] = partial(_find_lost_nodes, context, place)
+    calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
+    calls["nodes"] = partial(shared.lost_nodes, dc.name)
     if empty.config["exports"]:
-        calls["intentions"] = lambda: context.consul(dc.name).config_entries(INTENTIONS)
+        calls["intentions"] = partial(shared.intentions, dc.name)
         calls["catalog entry"] = lambda: catalog.parse_instances(
             context.consul(dc.name).health(empty.config["identity"], dc.name)
         )
@@ -96,17 +107,17 @@ def _read_records(context: Context, place: Place, called: Iterable[Exposure]) ->
     return {each.name: member_records.read(context.kube[dc.name], dc, place.namespace, each) for each in called}
 
 
-def _find_lost_nodes(context: Context, place: Place) -> tuple[LostNode, ...]:
-    return list_lost_nodes(node_loss.list_mesh_pods(context, context.get_cluster(place.datacenter)))
+def _find_lost_nodes(context: Context, datacenter: str) -> tuple[LostNode, ...]:
+    return list_lost_nodes(node_loss.list_mesh_pods(context, context.get_cluster(datacenter)))
 
 
-def _read_objects(context: Context, side: Proxies) -> Proxies:
+def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Proxies:
     kube = context.kube[side.place.datacenter]
     namespace = side.place.namespace
     pods = kube.list("Pod", namespace, selector=SELECTOR)
     return replace(
         side,
-        now=kube.clock(),
+        now=shared.time(side.place.datacenter),
         deployment=kube.get(Ref("Deployment", PROXY, namespace)),
         services={each["metadata"]["name"]: each for each in kube.list("Service", namespace)},
         isolation=isolation.read(context, side.place),
