@@ -19,9 +19,7 @@ from meshkit.model.exposure import Exposure
 from meshkit.trace.exposed import summary
 from meshkit.trace.exposed.collect.gather import read_paths
 from meshkit.trace.exposed.evidence import ExposedEvidence
-
-BROKEN = "broken"
-"""The state of a datacenter that the proxies report as ready, but that callers can't use for another reason."""
+from meshkit.trace.exposed.summary import BROKEN
 
 Paths = Sequence[ExposedEvidence]
 
@@ -102,7 +100,7 @@ def _read_states(exposure: Exposure, paths: Paths) -> dict[str, str]:
     states = proxy_status.get_states(exposure, statuses)
     for name, state in states.items():
         found = summary.summarize([each for each in paths if each.path.server.datacenter == name])
-        if any(issue.severity in ("error", "suspected") for issue in found.issues) and state in (READY, "unknown"):
+        if found.broken and state in (READY, "unknown"):
             states[name] = BROKEN
         elif found.unavailable and state == READY:
             states[name] = "unknown"

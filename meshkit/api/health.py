@@ -8,10 +8,13 @@ from functools import partial
 from meshkit.api import program_versions
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.api.results import CheckReport
+from meshkit.backends.base.kube import Ref
+from meshkit.errors import UsageError
 from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
 from meshkit.federation.rotation import catalog
 from meshkit.fleet.concurrent_calls import call_together
+from meshkit.fleet.session import AnySession
 from meshkit.health import doctor, reader
 from meshkit.health.evaluator import evaluate
 from meshkit.model.federation import FederationState
@@ -35,7 +38,18 @@ def read_status(context: Context) -> FederationState:
 def read_plain_status(caller: Caller, choice: ClusterChoice) -> FederationState:
     """Return the evaluated state of clusters without a federation."""
     found = choice.connect_to_agents(caller)
-    return evaluate(reader.read_plain(found.session, found.clusters, found.errors, choice.options))
+    observation = reader.read_plain(found.session, found.clusters, found.errors, choice.options)
+    if choice.namespace and not observation.schedules:
+        _require_namespace(found.session, choice.namespace)
+    return evaluate(observation)
+
+
+def _require_namespace(session: AnySession, namespace: str) -> None:
+    """Raise UsageError if no cluster has the namespace. A typing error must not look like a healthy result."""
+    found, _ = session.try_each(lambda cluster: session.kube[cluster.name].get(Ref("Namespace", namespace)))
+    if found and not any(found.values()):
+        hint = "correct --namespace, or remove it to use the namespace meshkit-probes"
+        raise UsageError(f"namespace {namespace} does not exist", hint)
 
 
 def check(context: Context) -> CheckReport:

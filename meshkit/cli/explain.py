@@ -23,17 +23,20 @@ def explain(
         ),
     ] = None,
 ) -> None:
-    """Explain codes of errors, checks and causes. Works offline.
+    """Explain codes of errors, checks, causes and failed probes. Works offline.
 
     \b
     Examples:
       meshkit explain
       meshkit explain intention_deny
     """
+    from meshkit.probes.reasons import OK, REASONS
+
     pages = _find_pages()
     if not codes:
         console.print_table(("code", "meaning"), sorted((code, meaning) for code, (meaning, _) in pages.items()))
         return
+    pages = {code: (text, f"{code}: a probe failed: {text}") for code, text in REASONS.items() if code != OK} | pages
     for code in codes:
         if code not in pages:
             near = difflib.get_close_matches(code, pages, 1)

@@ -85,6 +85,8 @@ def _describe_scope(observation: Observation) -> str:
     parts = [_count(len(observation.datacenters), "datacenter" if observation.federation else "cluster")]
     if observation.federation:
         parts.append(_count(len(set(observation.exposed.exposures.values())), "exposure"))
+    if observation.schedules and not probes:
+        return f"{' and '.join(parts)}, but no results of the scheduled probes"
     return f"{', '.join(parts)} and {_count(probes, 'scheduled probe')}"
 
 

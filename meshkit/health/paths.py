@@ -92,13 +92,15 @@ class AgentResults:
     paths: Mapping[str, Path] = field(default_factory=dict)
     others: Mapping[Series, Measurement] = field(default_factory=dict)
     unmet: Sequence[Unmet] = ()
+    waiting: Sequence[str] = ()
+    """The entries whose CronJobs have no results yet."""
 
     @property
     def count(self) -> int:
         """Return the number of series that the agent reports."""
         layers = {(destination, name) for destination, each in self.layers.items() for name in each}
         unmet = {each.series for each in self.unmet if (each.series.destination, each.series.probe) not in layers}
-        return len(layers) + len(self.others.keys() | unmet)
+        return len(layers) + len(self.others.keys() | unmet) + len(self.waiting)
 
     @classmethod
     def parse(cls, source: str, document: Any, now: float) -> AgentResults:
@@ -122,9 +124,10 @@ class AgentResults:
                 else:
                     others[series] = Measurement(**values)
             unmet = [_parse_unmet(source, each, behind_s) for each in document.get("unmet", ())]
+            waiting = list(map(str, document.get("waiting", ())))
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise UnreachableError(UNPARSABLE, scope=source) from error
-        return cls(layers, others=others, unmet=unmet)
+        return cls(layers, others=others, unmet=unmet, waiting=waiting)
 
 
 def read_results(

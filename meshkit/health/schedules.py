@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TypeVar
@@ -67,6 +68,14 @@ def _find_degraded(observation: Observation) -> Iterator[Violation]:
                 text = f"{last.loss:.1%} of the probes {series.probe} fail"
                 found.append(Violation(source, text, subject=f"{source} → {series.target}"))
     return _add_hint(observation, found, "results")
+
+
+def _find_waiting(observation: Observation) -> Iterator[Violation]:
+    for source, results in _select(observation.schedules, AgentResults).items():
+        for name in results.waiting:
+            job = shlex.quote(f"mesh-probe-{name}")
+            hint = f"wait for its CronJob, or start a job now: {{kubectl}} create job {job}-now --from=cronjob/{job}"
+            yield Violation(source, f"probe {name} has no results yet", hint=hint, subject=source)
 
 
 def _find_node_faults(observation: Observation) -> Iterator[Violation]:
@@ -159,23 +168,34 @@ FAILING = Check[Observation](
     needs="cluster",
     applies=_has_schedules,
 )
+UNMET = Check[Observation](
+    code="scheduled_expectation_unmet",
+    category="probes",
+    fact="scheduled probes meet their expectations",
+    hint=RESULTS,
+    find_violations=_find_unmet,
+    needs="cluster",
+    applies=_has_schedules,
+)
 CHECKS = (
     FAILING,
-    Check[Observation](
-        code="scheduled_expectation_unmet",
-        category="probes",
-        fact="scheduled probes meet their expectations",
-        hint=RESULTS,
-        find_violations=_find_unmet,
-        needs="cluster",
-        applies=_has_schedules,
-    ),
+    UNMET,
     Check[Observation](
         code="scheduled_probes_degraded",
         category="probes",
         fact="scheduled probes show no loss or unusual latency",
         hint=RESULTS,
         find_violations=_find_degraded,
+        needs="cluster",
+        on_failure="warn",
+        applies=_has_schedules,
+    ),
+    Check[Observation](
+        code="scheduled_probes_waiting",
+        category="probes",
+        fact="each CronJob of the schedule has results",
+        hint="wait for the first jobs. List the CronJobs with: {kubectl} get cronjobs",
+        find_violations=_find_waiting,
         needs="cluster",
         on_failure="warn",
         applies=_has_schedules,

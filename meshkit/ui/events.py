@@ -11,6 +11,7 @@ from math import inf
 from typing import Any
 
 from meshkit.backends.base.kube import Manifest
+from meshkit.health.schedules import UNMET
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.summary import Summary
 from meshkit.support.clusters import get_last_time
@@ -41,6 +42,7 @@ def list_events(seen: Overview, reported: Sequence[Event]) -> list[Event]:
     found = [
         *_find_outages(seen),
         *_find_target_outages(seen),
+        *_find_unmet(seen),
         *_find_silent(seen),
         *_find_new_certificates(seen),
         *reported,
@@ -127,6 +129,21 @@ def _find_target_outages(seen: Overview) -> Iterator[Event]:
                     clusters=(source,),
                     link=f"/cluster/{source}",
                 )
+
+
+def _find_unmet(seen: Overview) -> Iterator[Event]:
+    for each in seen.problems:
+        if each.code == UNMET.code:
+            name = each.datacenter
+            yield Event(
+                "✘",
+                each.since,
+                end=0.0,
+                subject=each.subject,
+                text=each.text,
+                clusters=(name,),
+                link=f"/cluster/{name}",
+            )
 
 
 def _group_outages(windows: Sequence[Summary]) -> Iterator[list[Summary]]:

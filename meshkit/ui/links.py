@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from statistics import median
 
 from meshkit.expose.flows import Flow, add_flows, complete_flows
 from meshkit.expose.pod.names import DENIED, DRAINED, READY, UNREACHABLE
 from meshkit.health.paths import MAX_LOSS, MIN_LOST, Path
+from meshkit.trace.exposed.summary import BROKEN, ExposureSummary
 from meshkit.ui.traffic import UNKNOWN
 from meshkit.ui.world import Cluster
 
@@ -74,6 +75,12 @@ def find_flows(clusters: Mapping[str, Cluster], now: float) -> tuple[Flow, ...]:
     """Return the flows that are not outdated."""
     current = (each.traffic.value for each in clusters.values() if not each.traffic.is_outdated(now))
     return complete_flows(flow for each in current if each for flow in each.flows if flow.destination in clusters)
+
+
+def mark_broken(flows: Sequence[Flow], exposed: ExposureSummary | None) -> tuple[Flow, ...]:
+    """Return the flows. Those that callers can't use are broken, also if the proxies reach a ready application."""
+    broken = exposed.broken if exposed else frozenset()
+    return tuple(replace(each, state=BROKEN) if each.state == READY and each.key in broken else each for each in flows)
 
 
 def find_services(clusters: Mapping[str, Cluster], flows: Sequence[Flow], now: float) -> dict[str, dict[str, str]]:

@@ -91,7 +91,7 @@ def create_overview(world: World, previous: Overview | None = None) -> Overview:
     """Create an overview from the latest data of all clusters. Flows keep their order of ``previous`` if they can."""
     clusters = world.clusters
     now = world.now()
-    flows = links.find_flows(clusters, now)
+    flows = links.mark_broken(links.find_flows(clusters, now), world.exposed.value)
     parts: list[Part[Any]] = [world.exposed, *(cluster.traffic for cluster in clusters.values())]
     return Overview(
         federation=world.federation.name,

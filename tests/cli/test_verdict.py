@@ -11,6 +11,7 @@ from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
 from meshkit.backends.base.kube import Ref
 from meshkit.checks.check import Check, Violation
+from meshkit.expose.pod.counters import COUNTERS
 from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSED
 from meshkit.health import catalog
 from meshkit.probes.agent.recent import COLUMNS
@@ -23,6 +24,8 @@ from meshkit.ui.world import World
 shop = test_trace_exposures.shop
 
 KEY = "api.8080"
+FLOW = {"service": "api", "port": 8080, "to": "eks", "protocol": "http", "state": "ready", "weight": 1, "rtt_s": 0.07}
+FLOW |= {"times_ms": []} | dict.fromkeys(COUNTERS, 0)
 SERVICE = Ref("Service", "backend", "shop")
 
 
@@ -100,6 +103,8 @@ def test_all_views_report_broken_exposure(shop, world, tmp_path, code):
     (listed,) = json.loads(shop.run("expose list -o json").out)
     assert listed["problems"][0]["code"] == code
     assert listed["states"]["eks"] != "ready"
+    shop.pages["/traffic"]["flows"] = [FLOW]
+    assert [each["state"] for each in read_page(world)["flows"] if each["from"] == "aks"] == ["broken"]
     assert f"hint: {listed['problems'][0]['fix']}" in shop.run("expose list").out
     assert f"✘ shop/api: {listed['problems'][0]['text']}" in shop.run("status", 1).out
 
@@ -164,6 +169,18 @@ def test_all_views_report_scheduled_probes(shop, world, tmp_path, page, code):
     assert [each for each in codes if each.startswith("scheduled")] == ([code] if code else [])
 
 
+def test_cron_job_without_results_is_a_warning(shop):
+    set_schedule(shop.aks, waiting=["hourly"])
+    output = shop.run("status").out
+    assert "! aks: probe hourly has no results yet" in output
+    assert "create job mesh-probe-hourly-now --from=cronjob/mesh-probe-hourly" in output
+    assert "1 scheduled probe" in output
+
+
+def test_reasons_of_probes_are_explained(meshkit):
+    assert meshkit("explain", "name_not_found").out.startswith("name_not_found: a probe failed: ")
+
+
 def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
     new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Violation("aks", "the fact is wrong")])
     monkeypatch.setattr(catalog, "CHECKS", (*catalog.CHECKS, new))
@@ -174,6 +191,7 @@ def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
 def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):
     write_kubeconfig(world, tmp_path)
     command = "status --context aks --no-mesh -n consul"
+    assert "namespace consull does not exist" in shop.run(f"{command}l", 2).err
     assert "examined 1 cluster and no scheduled probes\nthe clusters are healthy" in shop.run(command).out
     set_schedule(shop.aks, create_row(failing=12))
     lines = shop.run(command, 1).out.splitlines()

@@ -119,7 +119,8 @@ class AgentDaemon:
     def _read_jobs(self) -> float:
         jobs = self._jobs.read(time())
         with self.lock:
-            self.live.jobs = jobs
+            self.live.jobs = list(jobs.values())
+            self.live.waiting_jobs = [name for name, job in jobs.items() if not job.has_results]
         return JOBS_FACTOR * self.config.kubernetes.schedule_s
 
     def _add_results(self, origin: ProbeSchedule, results: Sequence[Summary]) -> None:

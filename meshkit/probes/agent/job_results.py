@@ -59,6 +59,11 @@ class Job:
         if slo.count_probes(summary):
             self._measured_at[series] = summary.begin
 
+    @property
+    def has_results(self) -> bool:
+        """Whether a job has probed with the current probes."""
+        return bool(self._measured_at)
+
     def check_age(self, now: float) -> Iterator[ExpectationState]:
         """Yield for each series whether one of the last jobs has stored results."""
         for series in self.metrics:
@@ -79,8 +84,8 @@ class JobSource:
         self._api = api
         self._jobs: dict[str, Job] = {}
 
-    def read(self, now: float) -> list[Job]:
-        """Return all jobs of the schedule. Raise MeshkitError if the API server is unavailable."""
+    def read(self, now: float) -> dict[str, Job]:
+        """Return all jobs of the schedule by name. Raise MeshkitError if the API server is unavailable."""
         documents = self._api.find(f"{self._settings.schedule}-jobs").get("data") or {}
         intervals = self._read_intervals() if documents else {}
         jobs = {}
@@ -89,7 +94,7 @@ class JobSource:
             interval_s = intervals.get(name, max(CRON_INTERVALS_S))
             jobs[name] = self._read_job(name, json.loads(text)["probes"], interval_s, now)
         self._jobs = jobs
-        return list(jobs.values())
+        return jobs
 
     def _read_intervals(self) -> dict[str, float]:
         data = self._api.find(self._settings.schedule).get("data") or {}

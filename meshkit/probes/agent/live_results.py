@@ -23,6 +23,7 @@ class LiveResults:
         self.metrics = Metrics(source)
         self.recent = RecentSeries()
         self.jobs: Sequence[Job] = ()
+        self.waiting_jobs: Sequence[str] = ()
         self._schedule = ProbeSchedule()
         self._expectations: dict[Series, SeriesExpectations] = {}
 

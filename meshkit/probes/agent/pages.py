@@ -100,6 +100,7 @@ class Pages:
         """Return the last results of each series as rows. ``conceal`` leaves only what other agents need.
 
         ``unmet`` lists the unmet expectations, and ``tolerated`` the series whose failures an expectation allows.
+        ``waiting`` lists the CronJobs' entries that have no results yet.
         """
         live = self._agent.live
         now = time()
@@ -113,6 +114,7 @@ class Pages:
                     "rows": rows,
                     "unmet": [state.as_json() for state in live.list_states(now) if not state.is_met],
                     "tolerated": [(each.destination, each.service, each.probe) for each in live.list_tolerated()],
+                    "waiting": list(live.waiting_jobs),
                 }
         return create_json_page(page)
 

@@ -44,7 +44,7 @@ def find_agent_pod(session: AnySession, cluster: Cluster) -> str:
 
 def choose_hint(cluster: Cluster, in_federation: str) -> str:
     """Return the hint for an agent that doesn't work. Commands for federations don't help with plain clusters."""
-    show = f"{kubectl(cluster.context, cluster.namespace)} describe pods -l {PROBE_SELECTOR}"
+    show = f"{kubectl(cluster.context, cluster.namespace)} describe deployments,pods -l {PROBE_SELECTOR}"
     return f"look for the cause: {show}" if isinstance(cluster, PlainCluster) else in_federation
 
 

@@ -16,6 +16,9 @@ from meshkit.trace.exposed.findings import find_causes
 from meshkit.trace.issues import Issue
 from meshkit.trace.result import MOST_SEVERE_FIRST
 
+BROKEN = "broken"
+"""The state of a datacenter that the proxies report as ready, but that callers can't use for another reason."""
+
 NOT_ISOLATED = "exposure_not_isolated"
 ISOLATED = "the last test found that only the allowed pods can call exposed Services"
 
@@ -28,11 +31,14 @@ class ExposureSummary:
     unavailable: Mapping[str, str] = field(default_factory=dict)
     exposures: Mapping[str, str] = field(default_factory=dict)
     """The exposure of each examined path, as ``NAMESPACE/NAME``."""
+    broken: frozenset[tuple[str, int, str, str]] = frozenset()
+    """The paths with errors, as the keys of their flows: name, port, calling datacenter and serving datacenter."""
 
 
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
     """Return each issue once, with its highest severity on any path."""
-    found = [issue for each in paths for issue in find_issues(each)]
+    by_path = [(each.path, find_issues(each)) for each in paths]
+    found = [issue for _, each in by_path for issue in each]
     found.sort(key=lambda issue: -MOST_SEVERE_FIRST.index(issue.severity))
     parts = (part.unavailable for each in paths for part in (each, each.source, each.destination))
     errors = {name: error for part in parts for name, error in part.items()}
@@ -40,6 +46,11 @@ def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
         issues.merge_issues((), found, ()),
         unavailable=dict(describe_errors(errors)),
         exposures={str(each.path): each.path.exposure.full_name for each in paths},
+        broken=frozenset(
+            (path.exposure.traffic_name, path.port.port, path.caller.datacenter, path.server.datacenter)
+            for path, each in by_path
+            if any(issue.severity in ("error", "suspected") for issue in each)
+        ),
     )
 
 

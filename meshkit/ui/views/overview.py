@@ -63,6 +63,7 @@ def verdict(seen: Overview) -> Markup:
         kind = "bad"
         mark = "✘"
         headline = count(len(seen.problems), "problem")
+        lines = [*lines, examined][:WORST]
     elif lines:
         kind = "warn"
         mark = "!"

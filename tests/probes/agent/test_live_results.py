@@ -101,6 +101,7 @@ def test_cron_job_has_row_and_metrics_until_it_is_edited(
         kubernetes.schedule_job("hourly", edited, every_s=HOUR)
         until(lambda: agent.metric(NOT_AFTER) is None, "the old results are gone")
         assert (read_unmet(agent), agent.ask("/recent")["rows"]) == (set(), [])
+        assert len(agent.ask("/recent")["waiting"]) == 1
 
         agent.run_job("hourly", edited)
         (row,) = until(lambda: agent.ask("/recent")["rows"], "the next job's result")

@@ -8,6 +8,7 @@ from meshkit.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, 
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.evidence import SERVER_ERROR
 from meshkit.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
+from meshkit.trace.exposed.causes.route import HEAL
 from meshkit.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 
 RESET = "destination upstream_reset_before_response_started"
@@ -87,7 +88,8 @@ def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
     elif side.error:
         yield Detection(f"Service {name} in {side.place} has no ready pods")
     elif name not in side.services:
-        yield Detection(f"{side.place} has no Service {name}", fix="create the Service again: {kubectl} get services")
+        fix = "apply the Service's manifest or chart again. List the remaining Services with: {kubectl} get services"
+        yield Detection(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)
     elif all(each.get("name", "") != evidence.path.port.name for each in side.services[name]["spec"].get("ports", ())):
         number = evidence.path.port.port
         text = f"port {number} of Service {name} in {side.place} was renamed or removed"
