@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 from meshkit.expose.pod.counters import GRPC_ERRORS
@@ -71,10 +72,7 @@ class PortHistory:
         self._periods = (period, *(each for each in self._periods if now - each.ended < MAX_PERIOD_S))
 
     def summarize(self) -> Outcomes:
-        """Return the recent outcomes.
-
-        Clients also abandon streams and long polls. So such requests count as failures only if no request succeeded.
-        """
+        """Return the recent outcomes."""
         recent: list[Period] = []
         periods = self._periods
         for period in periods:
@@ -84,11 +82,20 @@ class PortHistory:
             recent.append(period)
         answered = sum(each.answered for each in recent)
         failed = sum(each.failed for each in recent)
-        unanswered = 0
-        if failed >= answered:
-            waiting = sum(each.started for each in recent) - answered
-            unanswered = max(0, min(waiting, sum(each.abandoned for each in recent)))
+        unanswered = _count_unanswered(recent)
         return Outcomes(requests=max(answered, failed) + unanswered, failed=failed + unanswered, unanswered=unanswered)
+
+
+def _count_unanswered(periods: Sequence[Period]) -> int:
+    """Return the requests that clients have abandoned since the last success. The newest period comes first.
+
+    Clients also abandon streams and long polls, so these count only if nothing has succeeded for MIN_PERIOD_S.
+    """
+    silent = list(takewhile(lambda each: each.answered <= each.failed, periods))
+    if len(silent) < len(periods) and periods[0].ended - periods[len(silent)].ended < MIN_PERIOD_S:
+        return 0
+    waiting = sum(each.started - each.answered for each in silent)
+    return max(0, min(waiting, sum(each.abandoned for each in silent)))
 
 
 class OutcomeTracker:

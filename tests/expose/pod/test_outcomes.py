@@ -66,7 +66,9 @@ def test_failures_end_after_10_s_with_requests_and_after_a_minute_without(port, 
 def test_abandoned_requests_count_only_if_none_succeeds(port):
     port.add(ABANDONED, ABANDONED, OK, readings=10)
     assert not port.is_failing
-    port.add(ABANDONED, ABANDONED, readings=5)
+    port.add(ABANDONED, readings=4)
+    assert not port.is_failing
+    port.add(ABANDONED)
     assert port.is_failing
 
 
