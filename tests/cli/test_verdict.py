@@ -119,6 +119,8 @@ def test_few_failed_requests_are_a_warning(shop, world, tmp_path):
 def test_unreadable_proxies_are_unknown(shop, world, tmp_path):
     shop.aks.proxies = lambda *_: (200, "{}")
     assert not read_verdicts(shop, world, tmp_path)[0]
+    index = read_archive(shop.run(f"support-bundle --write {tmp_path}/unknown.tar.gz", None))["index.html"]
+    assert "could not check aks: pod meshkit-proxy" in index
     assert "a part of the state is unknown" in shop.run("status", 3).out
     assert json.loads(shop.run("expose list -o json").out)[0]["states"] == {"eks": "unknown"}
 

@@ -52,6 +52,9 @@ def _problems(bundle: Bundle) -> Iterator[Markup]:
             if each.severity != "note":
                 where = f"{each.datacenter}: " if each.datacenter else ""
                 yield finding(trace.SIGNS[each.severity], f"{where}{each.fact}", each.text, each.fix)
+        if not bundle.examination.is_complete:
+            for name, why in bundle.examination.unavailable:
+                yield finding("?", f"could not check {name}", why)
         return
     for verdict in MOST_SEVERE_FIRST:
         for result in bundle.state.checks if bundle.state else ():

@@ -10,7 +10,6 @@ from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import healthy
 from meshkit.errors import MeshkitError
-from meshkit.model.federation import CheckResult
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report.html.probes import as_html as probes_as_html
 from meshkit.report.html.support import create_index
@@ -52,9 +51,8 @@ DIAGNOSES: Mapping[str, Diagnosis] = {
 def create_bundle(*diagnoses: Diagnosis, gaps: tuple[UnavailableItem, ...] = ()) -> Bundle:
     """Return a support bundle with the issues of some traces."""
     doctor = DoctorReport("mesh", merge_issues(diagnoses, (), ()), ("eks/frontend to aks/backend",), (), 2.5)
-    checks = (CheckResult("trust", "one CA", "pass", "", ""),)
     made_at = datetime(2026, 9, 21, 14, 13, 20, tzinfo=UTC)
-    return Bundle("mesh", made_at, 3600.0, None, checks, doctor, None, (), gaps)
+    return Bundle("mesh", made_at, 3600.0, None, doctor, None, (), gaps)
 
 
 def create_pages() -> dict[str, str]:
