@@ -10,11 +10,14 @@ from fakes import evidence
 from fakes.proxies import FakeProxies
 from meshkit.api import plain_traces
 from meshkit.backends.base.kube import Ref
+from meshkit.errors import UnreachableError
+from meshkit.expose import proxy_status
 from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
 from meshkit.expose.proxy_config import get_identity
 from meshkit.federation import runner
 from meshkit.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.model.exposure import Place
+from meshkit.model.nodes import LostNode
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.trace.exposed.causes.application import NO_KEYS, RESET
 from meshkit.trace.exposed.collect import gather, namespaces, ports
@@ -151,6 +154,16 @@ def test_failed_request_gets_only_a_verified_cause(shop):
         shop.answer(error)
         shop.failures = failures
         assert shop.trace(code=1) == ("broken" if code else "unknown", code)
+
+
+def test_lost_node_explains_request_without_result(shop, monkeypatch):
+    def stall(*_):
+        raise UnreachableError("port 9100 did not respond within 15 s")
+
+    monkeypatch.setattr(namespaces, "_find_lost_nodes", lambda _, name: (LostNode("aks-2"),) if name == "aks" else ())
+    assert shop.trace() == ("degraded", "node_lost")
+    monkeypatch.setattr(proxy_status, "send_request", stall)
+    assert shop.trace(code=1) == ("broken", "node_lost")
 
 
 def test_problems_of_proxies_degrade_working_path(shop):

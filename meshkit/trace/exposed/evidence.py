@@ -21,6 +21,8 @@ from meshkit.trace.result import Diagnosis
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
+REQUEST = "request"
+"""The name of the test request among the data sources."""
 
 
 @dataclass(frozen=True)
@@ -180,6 +182,11 @@ class ExposedEvidence:
     def succeeded(self) -> bool:
         """Whether a datacenter answered without a server error, or asked for a JWT."""
         return self.needs_jwt or bool(self.answer and not self.error and self.answer["status"] < SERVER_ERROR)
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether a proxy was asked to send the test request, and reported no result."""
+        return any(each.name.startswith(REQUEST) for each in self.unavailable)
 
     @property
     def is_accepting(self) -> bool:

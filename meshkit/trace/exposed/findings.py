@@ -108,6 +108,8 @@ def _find_lost_nodes(evidence: ExposedEvidence) -> Iterator[Finding]:
         hit = [(side, hop) for side, hop in sides if any(pod.lost_node for pod in side.pods)]
         side, hop = min(hit, key=lambda each: bool(each[0].ready), default=(sides[0][0], CONTROL_PLANE))
         names = {"kubectl_all": kubectl(side.context), "node": nodes[0].name}
+        # Until Kubernetes notices the loss, DNS queries also go to that node, which can stall the test request.
+        partly: Severity = "suspected" if evidence.is_unanswered else "warning"
         yield Finding(
             code=cause.code,
             hop=hop,
@@ -115,7 +117,7 @@ def _find_lost_nodes(evidence: ExposedEvidence) -> Iterator[Finding]:
             fact=cause.fact,
             text=f"{datacenter}: {describe_lost(nodes)}",
             fix=hints.complete(fill_placeholders(cause.fix, names)),
-            severity="error" if hit and not side.ready else "warning",
+            severity="error" if hit and not side.ready else partly,
         )
 
 

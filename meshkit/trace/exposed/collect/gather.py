@@ -20,7 +20,7 @@ from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
 from meshkit.trace.exposed.causes.route import detect_wrong_import
 from meshkit.trace.exposed.collect import namespaces
 from meshkit.trace.exposed.collect.gateway_routes import read_routes
-from meshkit.trace.exposed.evidence import ExposedEvidence, ExposedPath
+from meshkit.trace.exposed.evidence import REQUEST, ExposedEvidence, ExposedPath
 from meshkit.trace.exposed.findings import find_causes
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.mesh.collect.gather import Trace
@@ -100,7 +100,7 @@ def _send_requests(context: Context, found: Paths, url_path: str) -> Paths:
         if each.path.is_exposed and any(each.imports) and not any(detect_wrong_import(each))
     }
     return _add(
-        found, "request", calls, get_key=lambda path: path.key, store=lambda each, answer: replace(each, answer=answer)
+        found, REQUEST, calls, get_key=lambda path: path.key, store=lambda each, answer: replace(each, answer=answer)
     )
 
 
