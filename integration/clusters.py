@@ -120,7 +120,7 @@ class Lab:
             yield
         finally:
             for n, old in before.items():
-                cluster.configure(n, settings.SettingsChange(**vars(old)))
+                cluster.configure(n, settings.SettingsChange.create_reset(old))
 
     def _run(self, command: list[str], *, check: bool, text: str | None = None) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(

@@ -160,6 +160,16 @@ class NoResponseError(UnreachableError):
     """A pod accepted a connection and closed it without a response. Envoy does this if the mesh denies a connection."""
 
 
+class LostConnectionError(UnreachableError):
+    """The other side closed or reset a connection before its response.
+
+    ``was_sent`` is whether the request may have arrived. ``is_final`` is whether repeating it has not helped.
+    """
+
+    was_sent = True
+    is_final = False
+
+
 class ElectionError(UnreachableError):
     """Consul's servers have lost their leader. A write may or may not have been applied. Steps start again."""
 

@@ -19,7 +19,10 @@ USER_AGENT = "meshkit"
 
 @dataclass(frozen=True)
 class Request:
-    """A REST request. ``path`` is already escaped, and ``body`` consists of JSON values."""
+    """A REST request. ``path`` is already escaped, and ``body`` consists of JSON values.
+
+    ``is_idempotent`` marks a write that has the same result if it arrives twice.
+    """
 
     method: str
     path: str
@@ -27,6 +30,12 @@ class Request:
     query: Mapping[str, str] = field(default_factory=dict)
     content_type: str = JSON
     accept: str = JSON
+    is_idempotent: bool = False
+
+    @property
+    def is_repeatable(self) -> bool:
+        """Return whether the request may arrive twice."""
+        return self.is_idempotent or self.method == "GET" or "dryRun" in self.query
 
 
 def create_client(url: str, pool: urllib3.PoolManager) -> client.ApiClient:

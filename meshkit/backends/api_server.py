@@ -11,7 +11,7 @@ from typing import Any
 import urllib3
 from kubernetes import client
 
-from meshkit.backends import api_client, proxy, tls
+from meshkit.backends import api_client, handshakes, proxy, tls
 from meshkit.backends.credentials import Credential, Login, create_entry_error
 
 IDLE_CONNECTIONS = 32
@@ -99,7 +99,9 @@ def create_pool(endpoint: Endpoint, context: ssl.SSLContext | None) -> urllib3.P
         warnings.filterwarnings("ignore", category=urllib3.exceptions.InsecureRequestWarning)
     if endpoint.proxy.startswith("https:"):
         options["proxy_ssl_context"] = tls.create_context(endpoint.ca, insecure=endpoint.insecure)
-    return proxy.create_pool(endpoint.proxy, options) if endpoint.proxy else urllib3.PoolManager(**options)
+    if endpoint.proxy:
+        return proxy.create_pool(endpoint.proxy, options)
+    return handshakes.mark_handshakes(urllib3.PoolManager(**options))
 
 
 def _get_connection_options(endpoint: Endpoint) -> dict[str, Any]:

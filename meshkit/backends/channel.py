@@ -6,6 +6,7 @@ import ssl
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from typing import Any
 from urllib.parse import urlsplit
@@ -15,6 +16,7 @@ import websocket
 from meshkit.backends import kube_errors, proxy
 from meshkit.backends.api_server import ApiServer, Endpoint, Session
 from meshkit.errors import UsageError
+from meshkit.runtime.repeats import repeat
 
 # Timeouts in seconds. CONNECT_S limits each step of connecting. STALLED_S limits each read or write afterwards.
 CONNECT_S = 5.0
@@ -38,13 +40,18 @@ class PodChannel:
 
     def connect(self, protocols: Sequence[str], timeout_s: float = CONNECT_S) -> Any:
         """Open a WebSocket or raise MeshkitError. ``timeout_s`` applies to TCP, TLS and the response separately."""
+        return repeat(partial(self._open, protocols, timeout_s))
+
+    def _open(self, protocols: Sequence[str], timeout_s: float, *, may_renew: bool = True) -> Any:
+        """Open a WebSocket. Try again if the server rejects a credential that can be renewed."""
         endpoint = self.server.endpoint
         session = self.server.get_session()
         try:
             return _connect(endpoint, session, self.path, protocols, timeout_s)
         except FAILURES as error:
-            if getattr(error, "status_code", None) == kube_errors.UNAUTHORIZED:
-                self.server.discard(session)
+            is_rejected = getattr(error, "status_code", None) == kube_errors.UNAUTHORIZED
+            if is_rejected and self.server.discard(session) and may_renew:
+                return self._open(protocols, timeout_s, may_renew=False)
             certificate = session.credential.certificate
             raise kube_errors.create_channel_error(self.context, endpoint.url, self.pod, certificate, error) from error
 

@@ -26,17 +26,33 @@ _REASONS = (
     ((http.client.HTTPException, exceptions.InvalidHeader), "the response is not valid HTTP"),
     ((exceptions.DecodeError,), "can't decompress the response"),
 )
+_LOSSES = (
+    ConnectionResetError,
+    ConnectionAbortedError,
+    BrokenPipeError,
+    ssl.SSLEOFError,
+    ssl.SSLZeroReturnError,
+    http.client.IncompleteRead,
+    WebSocketConnectionClosedException,
+)
 
 
 def describe(error: BaseException) -> str:
     """Return the first known reason in an exception and its causes, or an empty string."""
+    return next(filter(None, map(_get_reason, _list_causes(error))), "")
+
+
+def is_lost(error: BaseException) -> bool:
+    """Return whether the other side closed or reset a connection that it had accepted."""
+    return any(isinstance(cause, _LOSSES) for cause in _list_causes(error))
+
+
+def _list_causes(error: BaseException) -> list[BaseException]:
     causes = [error]
     for cause in causes:
-        if reason := _get_reason(cause):
-            return reason
         inner = (*cause.args, getattr(cause, "reason", None), cause.__cause__)
         causes.extend(each for each in inner if isinstance(each, BaseException) and each not in causes)
-    return ""
+    return causes
 
 
 def _get_reason(error: BaseException) -> str:

@@ -16,7 +16,7 @@ import websocket
 
 from meshkit.backends import connection_failure, kube_errors
 from meshkit.backends.channel import KeepAlive, PodChannel, has_buffered_data
-from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
+from meshkit.errors import DeadlineError, LostConnectionError, MeshkitError, UnreachableError
 from meshkit.redaction.messages import shorten
 
 PROTOCOLS = ("v5.channel.k8s.io", "v4.channel.k8s.io")
@@ -134,7 +134,8 @@ class Exec:
 
     def _create_lost_error(self, error: Exception | None) -> UnreachableError:
         why = f" ({reason})" if error and (reason := connection_failure.describe(error)) else ""
-        return UnreachableError(
+        kind = LostConnectionError if error and connection_failure.is_lost(error) else UnreachableError
+        return kind(
             f"lost the connection to pod {self._pod}{why}",
             hint=kube_errors.create_pod_hint(self._context),
             detail=shorten(self._stderr.strip(), STDERR_KEPT, keep="end"),

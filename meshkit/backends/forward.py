@@ -14,7 +14,7 @@ import selectors
 import socket
 import ssl
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from time import monotonic
 from typing import Any
 
@@ -23,7 +23,7 @@ import websocket
 from meshkit.backends import channel, connection_failure, kube_errors
 from meshkit.backends.base.kube import Reply
 from meshkit.backends.channel import PodChannel
-from meshkit.errors import MeshkitError, NoResponseError, UnreachableError
+from meshkit.errors import LostConnectionError, MeshkitError, NoResponseError, UnreachableError
 
 CHUNK = 64 * 1024
 PROTOCOLS = ("v4.channel.k8s.io",)
@@ -46,8 +46,9 @@ CLOSED_BY_POD = re.compile(r"reset by peer|broken pipe", re.IGNORECASE)
 class Forward:
     """A listener on 127.0.0.1 that opens a WebSocket to the pod's portforward subresource for each connection."""
 
-    def __init__(self, pod_channel: PodChannel, local_port: int = 0) -> None:
+    def __init__(self, pod_channel: PodChannel, port: int, local_port: int = 0) -> None:
         self._channel = pod_channel
+        self._where = f"port {port} of pod {pod_channel.pod}"
         self._local_port = local_port
         self._lock = threading.Lock()
         self._open: set[socket.socket] = set()
@@ -74,29 +75,58 @@ class Forward:
             for connection in self._open:
                 _end(connection)
 
-    @contextlib.contextmanager
-    def connection(self, timeout_s: float) -> Iterator[socket.socket]:
-        """Open one connection to the pod without a local port. Raise MeshkitError if that fails."""
-        with _connect(_Tunnel(self._channel.connect(PROTOCOLS, timeout_s))) as connection:
-            yield connection
+    def get_bodies(self, paths: Sequence[str]) -> list[str]:
+        """Send HTTP GETs as ``Kube.loopback_get`` describes."""
+        tunnel = _Tunnel(self._channel.connect(PROTOCOLS, OPEN_S))
+        with _connect(tunnel) as connection:
+            try:
+                return get_from(self._channel.context, self._where, connection, paths)
+            except UnreachableError:
+                self._check_tunnel(tunnel)
+                raise
 
-    def get(self, where: str, path: str) -> tuple[int, str]:
-        """Send one HTTP GET as ``Kube.pod_get`` describes. ``where`` names the port and the pod in errors."""
+    def send(self, payload: bytes, timeout_s: float, *, until_closed: bool) -> Reply:
+        """Send bytes as ``Kube.loopback_send`` describes."""
+        tunnel = _Tunnel(self._channel.connect(PROTOCOLS, OPEN_S))
+        with _connect(tunnel) as connection:
+            reply = send_to(connection, payload, timeout_s, until_closed=until_closed)
+        if reply.ended:
+            self._check_tunnel(tunnel)
+        return reply
+
+    def get(self, path: str) -> tuple[int, str]:
+        """Send one HTTP GET as ``Kube.pod_get`` describes."""
+        where = self._where
         tunnel = _Tunnel(self._channel.connect(PROTOCOLS))
         scope = self._channel.context
         hint = kube_errors.create_pod_hint(scope)
         with _connect(tunnel) as connection:
             try:
-                return _request(_create_client(connection, kube_errors.READ_S), path)
+                client = _create_client(connection, kube_errors.READ_S)
+                client.request("GET", path)
+                with client.getresponse() as response:
+                    ends_with_connection = response.length is None and not response.chunked
+                    body = response.read().decode(errors="replace")
             except TimeoutError as error:
                 text = f"{where} did not respond within {kube_errors.READ_S:g} s"
                 raise UnreachableError(text, hint=hint, scope=scope) from error
             except (OSError, http.client.HTTPException) as error:
+                self._check_tunnel(tunnel)
                 if tunnel.failure:
                     raise UnreachableError(f"can't reach {where}", hint, tunnel.failure, scope=scope) from error
                 if isinstance(error, ConnectionError):
                     raise NoResponseError(f"{where} closed the connection without a response", scope=scope) from error
                 raise _create_response_error(scope, where, error) from error
+        if ends_with_connection:
+            self._check_tunnel(tunnel)
+        return response.status, body
+
+    def _check_tunnel(self, tunnel: _Tunnel) -> None:
+        """Raise LostConnectionError if the tunnel was cut, which a client can't tell from an end in the pod."""
+        if tunnel.is_lost:
+            scope = self._channel.context
+            hint = kube_errors.create_pod_hint(scope)
+            raise LostConnectionError(f"can't reach {self._where}", hint, tunnel.failure, scope=scope)
 
     def _accept(self) -> None:
         listener = self._listener
@@ -127,7 +157,8 @@ class Forward:
 class _Tunnel:
     """A WebSocket with a data channel and an error channel. Closing it ends both directions.
 
-    ``failure`` is why the tunnel ended, or an empty string if the pod closed the connection.
+    ``failure`` is why the tunnel ended, or an empty string if the pod closed the connection. ``is_lost`` is whether
+    the connection to the API server ended without a message.
     """
 
     def __init__(self, connection: Any) -> None:
@@ -135,6 +166,7 @@ class _Tunnel:
         self._opened: set[int] = set()
         self.keep_alive = channel.KeepAlive(connection)
         self.failure = ""
+        self.is_lost = False
 
     def fileno(self) -> int:
         return int(self._connection.sock.fileno())
@@ -153,6 +185,7 @@ class _Tunnel:
         except channel.FAILURES as error:
             reason = connection_failure.describe(error) or "invalid response"
             self.failure = f"lost the connection to the API server ({reason})"
+            self.is_lost = connection_failure.is_lost(error)
             return None
         if opcode == websocket.ABNF.OPCODE_CLOSE:
             return None
@@ -243,16 +276,12 @@ def _create_client(connection: socket.socket, timeout_s: float) -> http.client.H
     return client
 
 
-def _request(client: http.client.HTTPConnection, path: str) -> tuple[int, str]:
+def _body(scope: str, where: str, client: http.client.HTTPConnection, path: str) -> str:
     client.request("GET", path)
     with client.getresponse() as response:
-        return response.status, response.read().decode(errors="replace")
-
-
-def _body(scope: str, where: str, client: http.client.HTTPConnection, path: str) -> str:
-    status, body = _request(client, path)
-    if status != http.client.OK:
-        raise UnreachableError(f"no valid response from {where}", detail=f"HTTP status {status}", scope=scope)
+        body = response.read().decode(errors="replace")
+    if response.status != http.client.OK:
+        raise UnreachableError(f"no valid response from {where}", detail=f"HTTP status {response.status}", scope=scope)
     return body
 
 

@@ -2,6 +2,9 @@
 
 Installs don't use ``--wait``, because Helm's timeout error doesn't name the unready object. Helm still waits for hooks,
 so installs have their own timeout and can be stopped. Values are passed on stdin, because process lists show arguments.
+
+After a lost connection, a change starts again from the release's stored state, as after a killed run. Only meshkit's
+charts and Consul's chart come here, and their hooks can run twice.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from meshkit.backends.helm_command import DEADLINE_S, TIMEOUT, HelmCommand, limi
 from meshkit.backends.helm_failures import run_helm
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.kubernetes import REVISION_LABEL, create_release_labels
+from meshkit.runtime.repeats import repeated
 from meshkit.yaml import loader as yaml_loader
 
 MINIMUM = (3, 14)
@@ -55,6 +59,7 @@ class HelmClient:
         self._client = open_client(self._command, executable)
         self._apply_options = get_apply_options(self._client.version.major)
 
+    @repeated
     def release(self, name: str, namespace: str) -> HelmRelease | None:
         return self._run(self._current(name, namespace))
 
@@ -92,9 +97,11 @@ class HelmClient:
 
         return self._run(go())
 
+    @repeated
     def repair(self, name: str, namespace: str, *, confirm: Callable[[], None] = lambda: None) -> None:
         self._run(self._repair(name, namespace, confirm, forward=True))
 
+    @repeated
     def install(  # noqa: PLR0913 - mirrors helm's options
         self,
         name: str,
@@ -123,6 +130,7 @@ class HelmClient:
         with limits(2 * timeout_s, stop):
             self._run(go(), namespace)
 
+    @repeated
     def uninstall(self, name: str, namespace: str, *, hooks: bool = True) -> None:
         options = {"namespace": namespace, "no_hooks": not hooks, "wait": True, "timeout": TIMEOUT}
         self._run(self._client.uninstall_release(name, **options))
@@ -192,6 +200,7 @@ class HelmClient:
         options = ["--namespace", namespace, "--timeout", TIMEOUT, *self._apply_options]
         await self._command.run(["rollback", name, *arguments, *options])
 
+    @repeated
     def _json(self, *command: str) -> dict[str, Any] | None:
         """Return helm's JSON output for a release, or None if the release does not exist."""
 

@@ -20,6 +20,7 @@ from meshkit.backends.helm_command import DEADLINE_S, HelmCommand, limits
 from meshkit.backends.helm_failures import run_helm
 from meshkit.errors import MeshkitError, NotFoundError
 from meshkit.kubernetes import create_release_labels
+from meshkit.runtime.repeats import repeated
 
 PLUGINS_FROM = 4
 """The first major version of Helm whose post-renderers are plugins."""
@@ -59,6 +60,7 @@ class HelmDeployer:
         self._run("", ["pull", *options, "--destination", folder, "--", chart])
         return next(folder.iterdir())
 
+    @repeated
     def render(
         self,
         release: ReleaseName,

@@ -10,7 +10,7 @@ import yaml
 from pyhelm3 import errors as helm_errors
 
 from meshkit.backends.helm_command import StoppedError, run_coroutine
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError
+from meshkit.errors import ForbiddenError, LostConnectionError, MeshkitError, UnreachableError
 from meshkit.kubernetes import kubectl
 from meshkit.platforms.catalog import find_refusal_hint
 
@@ -24,6 +24,11 @@ UNREACHABLE = (
     "operation timed out",
     "etcdserver",
 )
+LOST = re.compile(
+    r"connection reset by peer|broken pipe|: (unexpected )?EOF\b|use of closed network connection|http2: client conn"
+)
+"""A pattern for Go's errors about a lost connection. Helm itself repeats only reads."""
+
 T = TypeVar("T")
 
 
@@ -60,6 +65,9 @@ def _convert(context: str, error: helm_errors.Error, namespace: str) -> MeshkitE
             hint=f"check the login with kubectl: {kubectl(context)} get namespaces",
             scope=context,
         )
+    if "https://" in text and LOST.search(text) and "calling webhook" not in text:
+        hint = f"check your VPN and proxy, then check access: {kubectl(context)} get namespaces"
+        return LostConnectionError("helm lost its connection to the API server", hint, "\n".join(lines), scope=context)
     if isinstance(error, helm_errors.ConnectionError) or any(words in text.lower() for words in UNREACHABLE):
         return UnreachableError("helm can't reach the API server", detail="\n".join(lines), scope=context)
     first = re.sub(r"^Error: (INSTALLATION|UPGRADE) FAILED: |^Error: ", "", lines[0] if lines else "no output")

@@ -12,7 +12,15 @@ from urllib3 import exceptions
 from websocket import WebSocketBadStatusException
 
 from meshkit.backends import connection_failure
-from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.backends.handshakes import HandshakeLostError
+from meshkit.errors import (
+    ConflictError,
+    ForbiddenError,
+    LostConnectionError,
+    MeshkitError,
+    NotFoundError,
+    UnreachableError,
+)
 from meshkit.kubernetes import kubectl
 from meshkit.platforms.catalog import find_refusal_hint
 from meshkit.redaction.messages import shorten
@@ -93,6 +101,8 @@ def _create_server_error(context: str, status: int, text: str) -> MeshkitError:
 
 def create_transport_error(context: str, host: str, error: exceptions.HTTPError) -> UnreachableError:
     """Return the error for a request without a response."""
+    if connection_failure.is_lost(error):
+        return _create_lost_error(context, host, error)
     cause = getattr(error, "reason", None) or error
     text = str(cause)
     reason = connection_failure.describe(error)
@@ -122,6 +132,18 @@ def create_transport_error(context: str, host: str, error: exceptions.HTTPError)
     return UnreachableError(message, hint=hint, detail=detail, scope=context)
 
 
+def _create_lost_error(context: str, host: str, error: exceptions.HTTPError) -> LostConnectionError:
+    was_sent = not isinstance(error, HandshakeLostError)
+    lost = LostConnectionError(
+        f"{host} closed the connection" if was_sent else f"{host} closed the connection during the TLS handshake",
+        hint=f"check your VPN and proxy, then check access: {kubectl(context)} get namespaces",
+        detail=connection_failure.describe(error),
+        scope=context,
+    )
+    lost.was_sent = was_sent
+    return lost
+
+
 def create_channel_error(
     context: str, host: str, pod: str, client_certificate: bytes, error: Exception
 ) -> MeshkitError:
@@ -137,7 +159,8 @@ def create_channel_error(
     if isinstance(error, ssl.SSLCertVerificationError):
         return _create_tls_error(context, host, error)
     text = f"can't connect to pod {pod} ({connection_failure.describe(error) or 'invalid response'})"
-    return UnreachableError(text, hint=create_pod_hint(context), scope=context)
+    kind = LostConnectionError if connection_failure.is_lost(error) else UnreachableError
+    return kind(text, hint=create_pod_hint(context), scope=context)
 
 
 def create_response_error(context: str, host: str, body: bytes) -> MeshkitError:

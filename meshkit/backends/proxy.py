@@ -14,8 +14,9 @@ from urllib.parse import SplitResult, unquote, urlsplit
 from urllib.request import getproxies_environment
 
 import urllib3
-from urllib3.connection import HTTPConnection, HTTPSConnection
+from urllib3.connection import HTTPConnection
 
+from meshkit.backends import handshakes
 from meshkit.errors import UsageError
 
 SOCKS = ("socks5", "socks5h")
@@ -92,7 +93,8 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
         headers = (
             urllib3.make_headers(proxy_basic_auth=":".join(login), proxy_basic_auth_encoding="utf-8") if login else {}
         )
-        return _ProxyPool(f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}", proxy_headers=headers, **options)
+        address = f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}"
+        return handshakes.mark_handshakes(_ProxyPool(address, proxy_headers=headers, **options))
 
     class Connection(HTTPConnection):
         def _new_conn(self) -> socket.socket:
@@ -101,7 +103,7 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
             except OSError as error:
                 raise urllib3.exceptions.ProxyError("SOCKS5", error) from error
 
-    class TlsConnection(Connection, HTTPSConnection):
+    class TlsConnection(Connection, handshakes.TlsConnection):
         pass
 
     class Pool(urllib3.HTTPConnectionPool):

@@ -69,6 +69,9 @@ def up(
     clusters can't reach the API server, and UDP between pods works only on port 53. --open-port and --open-api-server
     add rules. --firewall removes the rules that earlier commands added.
 
+    The options --api-delay, --api-drop-every and --api-cut-every make the path from this machine to the API servers
+    slow and unreliable, like a VPN. They also affect kubectl and Helm.
+
     The clusters support load balancers, volumes, jobs, exec, logs and port-forward. They enforce NetworkPolicies.
     They have no internet access, so pods can use only images that are on the node.
 
@@ -80,6 +83,7 @@ def up(
       meshkit lab up aks eks --firewall --load-balancer-delay 30s
       meshkit lab up aks eks --open-port 8080 --open-api-server
       meshkit lab up aks eks --routed-pods
+      meshkit lab up aks eks --api-delay 40ms --api-drop-every 15
     """
     from meshkit.cli import console
     from meshkit.lab import lab
@@ -131,6 +135,8 @@ def status(output: Output = "table") -> None:
         console.print_json(lab_views.document(clusters, links))
         return
     console.print_table(*lab_views.cluster_table(clusters))
+    if (paths := lab_views.api_path_table(clusters))[1]:
+        console.print_table(*paths)
     if any(len(cluster.nodes) > 1 for cluster in clusters):
         console.print_table(*lab_views.node_table(clusters))
     if links:

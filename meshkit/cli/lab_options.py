@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from meshkit.lab import wan
     from meshkit.lab.traffic import settings
 
-MAX_LOAD_BALANCER_DELAY_S = 3600.0
+MAX_DURATION_S = 3600.0
 
 
 @dataclass(frozen=True)
@@ -45,7 +45,7 @@ class LinkOptions:
 
 @dataclass(frozen=True)
 class TrafficOptions:
-    """Options that change the firewall, the load balancers and the routes of a cluster."""
+    """Options that change the firewall, the load balancers, the routes and the path to the API server."""
 
     firewall: Annotated[
         bool | None,
@@ -72,15 +72,39 @@ class TrafficOptions:
         ),
     ] = None
 
+    api_delay: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="One-way delay between this machine and the API server, such as 40ms."),
+    ] = None
+    api_drop_every: Annotated[
+        int | None,
+        typer.Option(
+            metavar="COUNT", min=0, help="Number of new connections to the API server of which one is lost. 0 is off."
+        ),
+    ] = None
+    api_cut_every: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Time between resets of all connections to the API server. 0s is off."),
+    ] = None
+
     def parse(self) -> settings.SettingsChange:
         """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
         from meshkit.config import duration
+        from meshkit.lab import wan
         from meshkit.lab.traffic import settings
 
         openings = settings.Openings(api_server=self.open_api_server)
         for port in self.open_port or ():
             openings |= settings.parse_port(port)
         delay = self.load_balancer_delay
-        limit_s = MAX_LOAD_BALANCER_DELAY_S
-        delay_s = None if delay is None else duration.parse_option("--load-balancer-delay", delay, 0, limit_s)
-        return settings.SettingsChange(self.firewall, openings, delay_s, self.routed_pods)
+        delay_s = None if delay is None else duration.parse_option("--load-balancer-delay", delay, 0, MAX_DURATION_S)
+        cuts = self.api_cut_every
+        return settings.SettingsChange(
+            firewall=self.firewall,
+            openings=openings,
+            load_balancer_delay_s=delay_s,
+            routed_pods=self.routed_pods,
+            api_delay_s=None if self.api_delay is None else wan.parse_delay(self.api_delay),
+            api_drop_every=self.api_drop_every,
+            api_cut_every_s=None if cuts is None else duration.parse_option("--api-cut-every", cuts, 0, MAX_DURATION_S),
+        )

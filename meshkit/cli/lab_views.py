@@ -24,6 +24,21 @@ def cluster_table(clusters: Sequence[ClusterStatus]) -> Table:
     return ("cluster", "address", "state", "processes", "firewall", "lb delay", "pods", "logs"), rows
 
 
+def api_path_table(clusters: Sequence[ClusterStatus]) -> Table:
+    """Return a row for each cluster with a slow or unreliable path to its API server."""
+    rows = [
+        (
+            c.name,
+            _ms(path.delay_s),
+            f"1 of {path.drop_every}" if path.drop_every else "-",
+            format_duration(path.cut_every_s) if path.cut_every_s else "-",
+        )
+        for c in clusters
+        if (path := c.traffic.api_path) != settings.DIRECT
+    ]
+    return ("api server", "delay", "lost connections", "cut every"), rows
+
+
 def node_table(clusters: Sequence[ClusterStatus]) -> Table:
     """Return a row for each node."""
     rows = [(n.name, c.name, n.zone or "-", n.address, n.state) for c in clusters for n in c.nodes]
@@ -60,6 +75,9 @@ def document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[
                 "open_api_server": c.traffic.openings.api_server,
                 "load_balancer_delay_s": c.traffic.load_balancer_delay_s,
                 "routed_pods": c.traffic.routed_pods,
+                "api_delay_s": c.traffic.api_path.delay_s,
+                "api_drop_every": c.traffic.api_path.drop_every,
+                "api_cut_every_s": c.traffic.api_path.cut_every_s,
                 "nodes": [asdict(node) for node in c.nodes],
             }
             for c in clusters

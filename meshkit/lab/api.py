@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import socket
 import ssl
 from typing import Any
 
@@ -14,6 +15,24 @@ from meshkit.redaction.messages import shorten
 
 TIMEOUT_S = 10.0
 PORT = 6443
+OWN_DSCP = 8
+"""The traffic class of the lab's own connections, which avoid the unreliable path of ``traffic.api_path``."""
+
+
+class _OwnConnection(http.client.HTTPSConnection):
+    """A connection whose packets have OWN_DSCP."""
+
+    def __init__(self, host: str, tls: ssl.SSLContext, timeout_s: float) -> None:
+        super().__init__(host, PORT, context=tls, timeout=timeout_s)
+        self._tls = tls
+
+    def connect(self) -> None:
+        with socket.socket() as connection:
+            connection.settimeout(self.timeout)
+            connection.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, OWN_DSCP << 2)
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.connect((self.host, self.port))
+            self.sock = self._tls.wrap_socket(connection, server_hostname=self.host)
 
 
 def connect(cluster: Cluster, timeout_s: float = TIMEOUT_S) -> http.client.HTTPSConnection:
@@ -21,7 +40,7 @@ def connect(cluster: Cluster, timeout_s: float = TIMEOUT_S) -> http.client.HTTPS
     folder = cluster.folder / "pki"
     tls = ssl.create_default_context(cafile=str(folder / "ca.crt"))
     tls.load_cert_chain(folder / f"{pki.ADMIN}.crt", folder / f"{pki.ADMIN}.key")
-    return http.client.HTTPSConnection(cluster.address, PORT, context=tls, timeout=timeout_s)
+    return _OwnConnection(cluster.address, tls, timeout_s)
 
 
 def request(cluster: Cluster, method: str, path: str, body: object = None, *, patch: str = "merge-patch+json") -> Any:

@@ -138,4 +138,4 @@ def _route_pods(bench: Bench) -> Iterator[None]:
         yield
     finally:
         for each, old in before.items():
-            cluster.configure(each, settings.SettingsChange(**vars(old)))
+            cluster.configure(each, settings.SettingsChange.create_reset(old))

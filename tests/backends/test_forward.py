@@ -15,7 +15,7 @@ from fakes.servers import CertificateFiles, api_server, kubeconfig, pod_server, 
 from meshkit.backends import channel, forward, kube_errors
 from meshkit.backends.base.kube import Reply
 from meshkit.backends.kube import KubeClient
-from meshkit.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
+from meshkit.errors import ForbiddenError, LostConnectionError, MeshkitError, NoResponseError, UnreachableError
 
 PATH = "/api/v1/namespaces/consul/pods/pod/portforward"
 CLOSE = ABNF(1, 0, 0, 0, ABNF.OPCODE_CLOSE, 0, b"\x03\xe8").format()
@@ -206,7 +206,7 @@ def test_pod_get_returns_status_and_large_body(tmp_path: Path, authority: Certif
         pytest.param(b"", report("read: connection reset by peer"), NoResponseError, "without", id="reset by the pod"),
         pytest.param(b"", report("connect: connection refused"), UnreachableError, "refused", id="closed port"),
         pytest.param(b"", report("network namespace is closed"), UnreachableError, "namespace", id="stopped pod"),
-        pytest.param(b"", b"", UnreachableError, "lost the connection to the API server", id="lost API server"),
+        pytest.param(b"", b"", LostConnectionError, "lost the connection to the API server", id="lost API server"),
         pytest.param(b"SSH-2.0\r\n", CLOSE, UnreachableError, "no valid response", id="other protocol"),
         pytest.param(
             b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nx", CLOSE, UnreachableError, "no valid", id="truncated body"
@@ -243,7 +243,7 @@ def test_quiet_forward_sends_pings(
     frames = iter([b"", b"", ABNF(1, 0, 0, 0, ABNF.OPCODE_BINARY, 0, b"\0late").format()])
     with (
         pod_server(authority.issue("server"), bytes, pinged=lambda: next(frames, b"")) as url,
-        client(tmp_path, url, authority).forward("pod", "consul", 80).connection(10) as connection,
+        client(tmp_path, url, authority).forward("pod", "consul", 80) as port,
+        socket.create_connection(("127.0.0.1", port), timeout=10) as connection,
     ):
-        connection.settimeout(10)
         assert connection.recv(100) == b"late"

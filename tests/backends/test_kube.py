@@ -13,7 +13,7 @@ import urllib3
 
 from fakes.servers import CertificateFiles, api_server, kubeconfig, raw_server, status
 from meshkit.backends import kube as kube_module
-from meshkit.backends import retry_after
+from meshkit.backends import kube_requests, retry_after
 from meshkit.backends.base.kube import Permission, Ref
 from meshkit.backends.kube import KubeClient
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError, UnreachableError, UsageError
@@ -134,7 +134,7 @@ def test_refused_connection_is_unreachable(tmp_path: Path, authority: Certificat
 def test_connection_timeout_is_reported(
     tmp_path: Path, authority: CertificateFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(kube_module, "TIMEOUT", urllib3.Timeout(connect=0.05, read=0.05))
+    monkeypatch.setattr(kube_requests, "TIMEOUT", urllib3.Timeout(connect=0.05, read=0.05))
     with raw_server(b"") as url:
         error = failure(client(tmp_path, url, authority))
     assert isinstance(error, UnreachableError)
@@ -142,7 +142,7 @@ def test_connection_timeout_is_reported(
 
 
 def test_read_timeout_is_reported(tmp_path: Path, authority: CertificateFiles, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kube_module, "TIMEOUT", urllib3.Timeout(connect=5.0, read=0.05))
+    monkeypatch.setattr(kube_requests, "TIMEOUT", urllib3.Timeout(connect=5.0, read=0.05))
     released = threading.Event()
 
     def knows(_: str) -> bool:

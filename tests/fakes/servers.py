@@ -26,6 +26,7 @@ from websocket import ABNF
 from fakes.listeners import stop_listening
 
 FRAME_BYTES = 32 * 1024
+CLOSE = ABNF(1, 0, 0, 0, ABNF.OPCODE_CLOSE, 0, b"").format()
 REDIRECTS = range(300, 400)
 DAY = dt.timedelta(days=1)
 
@@ -202,7 +203,7 @@ def pod_server(
                     self._send(b"\0" + said[begin : begin + FRAME_BYTES])
                 if ending is not None:
                     break
-            self.wfile.write(ending or b"")
+            self.wfile.write(CLOSE if ending is None else ending)
             self.close_connection = True
 
     with serve_https(Handler, certificate) as url:

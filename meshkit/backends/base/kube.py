@@ -159,7 +159,8 @@ class Kube(Protocol):
     ) -> AbstractContextManager[Execution]:
         """Run a command in a container.
 
-        Pass secrets through the command's stdin, because the API server's audit log contains ``command``.
+        Pass secrets through the command's stdin, because the API server's audit log contains ``command``. If the
+        connection is lost during the start, the command starts again, so it must read stdin before it changes anything.
         """
 
     @reads
@@ -171,7 +172,8 @@ class Kube(Protocol):
     ) -> Reply:
         """Send bytes to a port on the pod's loopback interface and wait up to ``timeout_s`` for a reply.
 
-        With ``until_closed``, read more than the first bytes. Raise MeshkitError if the pod can't be reached.
+        With ``until_closed``, read more than the first bytes. Raise MeshkitError if the pod can't be reached, and
+        LostConnectionError if the connection to the API server is cut.
         """
 
     def forward(self, pod: str, namespace: str, port: int, *, local_port: int = 0) -> AbstractContextManager[int]:

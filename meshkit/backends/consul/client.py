@@ -1,6 +1,7 @@
 """Implement the protocol Consul with the endpoints of python-consul2.
 
-A call that uses a raw path although the library has an endpoint for it states the reason.
+A call that uses a raw path although the library has an endpoint for it states the reason. A ``repeated`` write is
+idempotent, reads the current state first, or has an index that makes Consul refuse it a second time.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from meshkit.backends.consul.errors import NO_MESH_CA, UnknownTokenError
 from meshkit.backends.consul.transport import Transport
 from meshkit.errors import ForbiddenError, NotFoundError, UnreachableError
 from meshkit.files import spool
+from meshkit.runtime.repeats import repeated
 
 SERF_STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """Names of Serf's MemberStatus values. See https://pkg.go.dev/github.com/hashicorp/serf/serf#MemberStatus."""
@@ -60,12 +62,15 @@ class ConsulClient:
             for each in self._client.operator.keyring.list()
         ]
 
+    @repeated
     def install_gossip_key(self, key: str) -> None:
         self._client.operator.keyring.create(key)
 
+    @repeated
     def use_gossip_key(self, key: str) -> None:
         self._client.operator.keyring.update(key)
 
+    @repeated
     def remove_gossip_key(self, key: str) -> None:
         self._client.operator.keyring.delete(key)
 
@@ -96,11 +101,13 @@ class ConsulClient:
     def config_entries(self, kind: str) -> Sequence[Manifest]:
         return self._client.config.list(kind) or []
 
+    @repeated
     def write_config_entry(self, entry: Manifest, *, cas: int | None = None) -> bool:
         # The library omits the number 0, which would replace an entry that was created in the meantime.
         index = None if cas is None else str(cas)
         return self._client.config.put(entry, cas=index) is not False
 
+    @repeated
     def delete_config_entry(self, kind: str, name: str, *, cas: int | None = None) -> bool:
         if cas is None:
             return bool(self._client.config.delete(kind, name))
@@ -117,6 +124,7 @@ class ConsulClient:
     def certificate(self) -> str:
         return self._transport.read_certificate()
 
+    @repeated
     def reload(self) -> None:
         self._request("put", "/v1/agent/reload")  # not in the library
 
@@ -128,6 +136,7 @@ class ConsulClient:
         known = {name: entry["ID"] for name, entry in self.policies().items() if name in names}
         return {name: self._client.acl.policy.get(policy_id=known[name])["Rules"] for name in known}
 
+    @repeated
     def write_policy(self, name: str, rules: str, description: str) -> None:
         known = self.policies().get(name)
         if known is None:
@@ -135,6 +144,7 @@ class ConsulClient:
         elif self._client.acl.policy.get(policy_id=known["ID"])["Rules"] != rules:
             self._client.acl.policy.update(policy_id=known["ID"], name=name, description=description, rules=rules)
 
+    @repeated
     def delete_policy(self, name: str) -> None:
         if known := self.policies().get(name):
             self._client.acl.policy.delete(policy_id=known["ID"])
@@ -145,11 +155,13 @@ class ConsulClient:
         except (UnknownTokenError, ForbiddenError, NotFoundError):
             return None
 
+    @repeated
     def authorize(self, secret: str, rights: Sequence[tuple[str, str, str]]) -> Sequence[bool]:
         body = [{"Resource": resource, "Segment": name, "Access": access} for resource, name, access in rights]
         found = self._request("post", "/v1/internal/acl/authorize", body=body, token=secret)  # not in the library
         return [bool(entry["Allow"]) for entry in found]
 
+    @repeated
     def write_token(self, secret: str, accessor: str, body: Manifest) -> None:
         known = self.token(secret)
         whole = {"SecretID": secret, "AccessorID": known["AccessorID"] if known else accessor, **body}
@@ -161,13 +173,16 @@ class ConsulClient:
     def tokens(self) -> Sequence[Manifest]:
         return self._client.acl.tokens.list() or []
 
+    @repeated
     def use_agent_token(self, secret: str) -> None:
         self._request("put", "/v1/agent/token/agent", body={"Token": secret})  # not in the library
 
+    @repeated
     def delete_token(self, accessor: str) -> None:
         with suppress(NotFoundError):
             self._client.acl.tokens.delete(accessor_id=accessor)
 
+    @repeated
     def delete_auth_method(self, name: str) -> None:
         with suppress(NotFoundError):
             self._client.acl.auth_method.delete(name)
@@ -208,9 +223,11 @@ class ConsulClient:
         # The library's snapshot.put has no timeout of its own, and a restore takes far longer than other requests.
         self._transport.transfer_snapshot("PUT", self._client.token, content)
 
+    @repeated
     def register(self, entry: Manifest) -> None:
         self._client.catalog.register(**{REGISTER_ARGUMENTS[key]: value for key, value in entry.items()})
 
+    @repeated
     def deregister_node(self, node: str, service_id: str = "") -> None:
         self._client.catalog.deregister(node, service_id=service_id, dc=self._datacenter)
 

@@ -10,7 +10,16 @@ import urllib3
 from consul import base as consul_base
 
 from meshkit.backends import connection_failure
-from meshkit.errors import ElectionError, ForbiddenError, MeshkitError, NotFoundError, RejectedError, UnreachableError
+from meshkit.backends.handshakes import HandshakeLostError
+from meshkit.errors import (
+    ElectionError,
+    ForbiddenError,
+    LostConnectionError,
+    MeshkitError,
+    NotFoundError,
+    RejectedError,
+    UnreachableError,
+)
 
 UNKNOWN_TOKEN = ("ACL not found", "primary-dc-down")
 """Parts of Consul's error messages for a token that has not been created or replicated yet."""
@@ -86,9 +95,12 @@ def _create_transport_error(datacenter: str, error: Exception) -> UnreachableErr
     if isinstance(cause, ssl.SSLCertVerificationError):
         text = f"can't verify the Consul server's certificate: {cause.verify_message}"
         return UnreachableError(text, scope=datacenter)
-    return UnreachableError(
-        "the Consul server did not respond", detail=connection_failure.describe(error), scope=datacenter
-    )
+    text = "the Consul server did not respond"
+    if not connection_failure.is_lost(error):
+        return UnreachableError(text, detail=connection_failure.describe(error), scope=datacenter)
+    lost = LostConnectionError(text, detail=connection_failure.describe(error), scope=datacenter)
+    lost.was_sent = not isinstance(error, HandshakeLostError)
+    return lost
 
 
 def _get_message(error: Exception) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from collections.abc import Callable, Mapping
-from functools import partialmethod
+from functools import partial, partialmethod
 from http import HTTPStatus
 from typing import Any, TypeVar
 
@@ -12,8 +12,10 @@ import urllib3
 from consul import base as consul_base
 
 from meshkit.backends.consul.errors import convert_errors
+from meshkit.backends.handshakes import TlsPool
 from meshkit.backends.tls import verify_like_go
 from meshkit.files import spool
+from meshkit.runtime.repeats import repeat
 
 TIMEOUT_S = (5.0, 10.0)
 """Timeouts in seconds for connecting and for reading.
@@ -30,6 +32,9 @@ After a restore, the leader may need up to a minute to start again.
 
 CONNECTIONS = 10
 """The maximum number of idle connections to a server."""
+
+PAUSES_S = (0.0, 0.0)
+"""The pauses before the repetitions of a request. A server that has ended also closes each connection."""
 
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which Python's ssl module doesn't define."""
@@ -50,7 +55,7 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
         self._datacenter = datacenter
         context = verify_like_go(ssl.create_default_context(cafile=ca_file))
         context.verify_flags = ssl.VerifyFlags(context.verify_flags | NO_CHECK_TIME)
-        self._pool = urllib3.HTTPSConnectionPool(self.host, port, maxsize=CONNECTIONS, ssl_context=context)
+        self._pool = TlsPool(self.host, port, maxsize=CONNECTIONS, ssl_context=context)
 
     def close(self) -> None:
         """Close idle connections."""
@@ -58,12 +63,12 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
 
     def read_certificate(self) -> str:
         """Return the server's certificate in PEM format, without verifying it."""
-        with convert_errors(self._datacenter):
-            return ssl.get_server_certificate((self.host, self.port), timeout=TIMEOUT_S[1])
+        return self._repeat("GET", partial(ssl.get_server_certificate, (self.host, self.port), timeout=TIMEOUT_S[1]))
 
     def transfer_snapshot(self, method: str, token: str, content: spool.Content = b"") -> spool.Content:
         """Send or receive a snapshot in chunks."""
-        with convert_errors(self._datacenter):
+
+        def transfer() -> spool.Content:
             response = self._pool.urlopen(
                 method,
                 "/v1/snapshot",
@@ -77,6 +82,8 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
                 _check_status(response)
                 return spool.collect(response.stream(spool.CHUNK_BYTES))
 
+        return self._repeat(method, transfer)
+
     def _send(  # noqa: PLR0913 - the library's arguments
         self,
         method: str,
@@ -88,7 +95,8 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
         headers: Mapping[str, str] | None = None,
     ) -> T:
         """Send a request, and pass a successful response to ``callback``. ``path`` is not escaped yet."""
-        with convert_errors(self._datacenter):
+
+        def send() -> T:
             response = self._pool.urlopen(
                 method,
                 self.uri(path, params),
@@ -99,6 +107,17 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
             )
             _check_status(response)
             return callback(_convert(response))
+
+        return self._repeat(method, send)
+
+    def _repeat(self, method: str, send: Callable[[], T]) -> T:
+        """Call ``send``. After a lost connection, repeat a read, or a write that was not sent."""
+
+        def attempt() -> T:
+            with convert_errors(self._datacenter):
+                return send()
+
+        return repeat(attempt, is_safe=method == "GET", pauses_s=PAUSES_S)
 
     get = partialmethod(_send, "GET")
     put = partialmethod(_send, "PUT")

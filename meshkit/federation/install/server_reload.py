@@ -17,6 +17,7 @@ from meshkit.fleet.lost_pods import get_lost_node
 from meshkit.kubernetes import get_name, is_ready, secret_text
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect
+from meshkit.runtime.repeats import repeated
 
 SYNC_ANNOTATION = "meshkit.dev/synced-at"
 SYNC_S = 1.0
@@ -81,6 +82,7 @@ def _update_files(context: Context, datacenter: Datacenter, pods: Iterable[str])
             context.kube[datacenter.name].patch(Ref("Pod", pod, datacenter.namespace), change)
 
 
+@repeated
 def _read_ca_file(context: Context, datacenter: Datacenter, pod: str) -> list[str]:
     """Return the text of a server's CA file, split at white space."""
     with context.kube[datacenter.name].exec(pod, datacenter.namespace, SERVER_CONTAINER, READ_CA) as execution:

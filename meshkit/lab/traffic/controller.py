@@ -17,7 +17,7 @@ from meshkit.errors import MeshkitError
 from meshkit.kubernetes import Manifest
 from meshkit.lab import cluster_registry, configs, isolation, node, watch
 from meshkit.lab.topology import Cluster, Node
-from meshkit.lab.traffic import firewall, nftables, node_targets, pods, policies, routed_pods, settings
+from meshkit.lab.traffic import api_path, firewall, nftables, node_targets, pods, policies, routed_pods, settings
 from meshkit.lab.traffic.load_balancer import LoadBalancers
 
 RESOURCES = {
@@ -52,6 +52,7 @@ class Controller:
         self._balancers = LoadBalancers()
         self._health = node_targets.HealthChecks(self._changed.set)
         self._sandboxes: dict[str, pods.Sandboxes] = {}
+        self._relay: api_path.Relay | None = None
         self._state: LocalState | None = None
         self._scripts: dict[tuple[Cluster | Node, str], str] = {}
 
@@ -80,6 +81,7 @@ class Controller:
         if len(self._objects) < len(RESOURCES):
             return
         state = self._read_state()
+        self._configure_relay(state.settings.api_path)
         if has_changed or state != self._state or self._balancers.is_waiting:
             self._load_rules(state)
         if self._state is None or state.settings != self._state.settings:
@@ -87,6 +89,12 @@ class Controller:
             settings.write(settings.active_file(self._cluster), state.settings)
             log.info("applied %s", state.settings)
         self._state = state
+
+    def _configure_relay(self, path: settings.ApiPath) -> None:
+        if self._relay is None and path != settings.DIRECT:
+            self._relay = api_path.start_relay(self._cluster)
+        if self._relay:
+            self._relay.path = path
 
     def _read_state(self) -> LocalState:
         cluster = self._cluster
@@ -109,6 +117,7 @@ class Controller:
         cluster_tables = {
             "firewall": firewall.create_cluster_chains(self._cluster, state.settings),
             "routed_pods": routed_pods.create_chains(self._cluster, state.settings),
+            "api_path": api_path.create_chains(state.settings.api_path),
             "load_balancers": self._create_balancer_chains(state),
         }
         wanted: dict[tuple[Cluster | Node, str], Mapping[str, nftables.Chains]] = {(self._cluster, ""): cluster_tables}

@@ -38,13 +38,29 @@ CLOSED = Openings()
 
 
 @dataclass(frozen=True)
+class ApiPath:
+    """The path from this machine to an API server. ``delay_s`` applies to each direction, and 0 turns a fault off.
+
+    The path loses one of ``drop_every`` new connections, and resets all connections every ``cut_every_s``.
+    """
+
+    delay_s: float = 0.0
+    drop_every: int = 0
+    cut_every_s: float = 0.0
+
+
+DIRECT = ApiPath()
+
+
+@dataclass(frozen=True)
 class Settings:
-    """The settings of a cluster's firewall, load balancers and routes."""
+    """The settings of a cluster's firewall, load balancers and routes, and of the path to its API server."""
 
     firewall: bool = False
     openings: Openings = CLOSED
     load_balancer_delay_s: float = 0.0
     routed_pods: bool = False
+    api_path: ApiPath = DIRECT
 
 
 @dataclass(frozen=True)
@@ -58,14 +74,35 @@ class SettingsChange:
     openings: Openings = CLOSED
     load_balancer_delay_s: float | None = None
     routed_pods: bool | None = None
+    api_delay_s: float | None = None
+    api_drop_every: int | None = None
+    api_cut_every_s: float | None = None
+
+    @classmethod
+    def create_reset(cls, wanted: Settings) -> SettingsChange:
+        """Return a change that replaces all values."""
+        return cls(
+            firewall=wanted.firewall,
+            openings=wanted.openings,
+            load_balancer_delay_s=wanted.load_balancer_delay_s,
+            routed_pods=wanted.routed_pods,
+            api_delay_s=wanted.api_path.delay_s,
+            api_drop_every=wanted.api_path.drop_every,
+            api_cut_every_s=wanted.api_path.cut_every_s,
+        )
 
     def applied(self, old: Settings) -> Settings:
         """Return a copy of ``old`` with the new values."""
         delay_s = old.load_balancer_delay_s if self.load_balancer_delay_s is None else self.load_balancer_delay_s
         routed_pods = old.routed_pods if self.routed_pods is None else self.routed_pods
+        api_path = ApiPath(
+            delay_s=old.api_path.delay_s if self.api_delay_s is None else self.api_delay_s,
+            drop_every=old.api_path.drop_every if self.api_drop_every is None else self.api_drop_every,
+            cut_every_s=old.api_path.cut_every_s if self.api_cut_every_s is None else self.api_cut_every_s,
+        )
         if self.firewall is None:
-            return Settings(old.firewall, old.openings | self.openings, delay_s, routed_pods)
-        return Settings(self.firewall, self.openings, delay_s, routed_pods)
+            return Settings(old.firewall, old.openings | self.openings, delay_s, routed_pods, api_path)
+        return Settings(self.firewall, self.openings, delay_s, routed_pods, api_path)
 
     def check(self, name: str, old: Settings) -> None:
         """Raise UsageError if the change adds rules to a cluster that has no firewall afterwards."""
@@ -113,7 +150,13 @@ def read(file: Path) -> Settings:
         return Settings()
     rules = stored["openings"]
     openings = Openings(tuple(rules["tcp_ports"]), tuple(rules["udp_ports"]), rules["api_server"])
-    return Settings(stored["firewall"], openings, stored["load_balancer_delay_s"], stored.get("routed_pods", False))
+    return Settings(
+        firewall=stored["firewall"],
+        openings=openings,
+        load_balancer_delay_s=stored["load_balancer_delay_s"],
+        routed_pods=stored.get("routed_pods", False),
+        api_path=ApiPath(**stored.get("api_path", {})),
+    )
 
 
 def write(file: Path, settings: Settings) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -16,7 +17,8 @@ from functools import partial
 from typing import Any
 
 from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.errors import LostConnectionError, MeshkitError, UnreachableError
+from meshkit.events import Note
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.session import AnySession
 from meshkit.probes import expect, target_status
@@ -25,6 +27,7 @@ from meshkit.probes.probe import Probe, Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
 from meshkit.probes.summary import Summary, merge_summaries
+from meshkit.runtime.repeats import repeat
 
 IDENTITY = "/identity"
 GRACE_S = 15.0
@@ -38,6 +41,7 @@ NEW = frozenset({"postgres", "mysql", "redis"})
 
 OUTDATED = "; the mesh probe may be too old for this mechanism, so update it with meshkit federate"
 NOT_PERMITTED = "not_permitted"
+RESUMED = "lost the connection to the probe agent; the probes continue, and their results have a gap"
 INTERRUPTED = "the run was interrupted, so these are only the results so far"
 
 OnWindows = Callable[[Sequence[Summary]], None]
@@ -97,6 +101,31 @@ class RunLength:
         return float("inf")
 
 
+@dataclass(frozen=True)
+class _Part:
+    """The probes that one start of the agent's program runs."""
+
+    probes: Sequence[Probe]
+    length: RunLength
+
+    def subtract(self, windows: Sequence[Summary]) -> _Part | None:
+        """Return what is left after these results, or None. No series gets more probes than the count."""
+        if self.length.for_s is not None:
+            measured_s = max(each.begin + each.width_s for each in windows) - min(each.begin for each in windows)
+            left_s = self.length.for_s - measured_s
+            return _Part(self.probes, replace(self.length, for_s=left_s)) if left_s > 0 else None
+        if self.length.count is None:
+            return self
+        sent: Counter[Series] = Counter()
+        for each in windows:
+            sent[each.series] += each.sent
+        probes = [probe for probe in self.probes if sent[probe.series] < self.length.count]
+        if not probes:
+            return None
+        left = self.length.count - max(sent[probe.series] for probe in probes)
+        return _Part(probes, replace(self.length, count=left))
+
+
 @dataclass
 class _Run:
     """The state of a run, which the threads of all sources share."""
@@ -124,13 +153,30 @@ class _Run:
             raise
 
     def _read_source(self, source: str) -> None:
-        request = json.dumps(self._create_request(source)).encode() + b"\n"
-        until = time.monotonic() + self.length.get_timeout_s(self.plan.probes[source])
+        """Run a source's probes. After a lost connection, start the rest of them."""
+        part: _Part | None = _Part(self.plan.probes[source], self.length)
+        while part:
+            part = repeat(partial(self._read_part, source, part))
+
+    def _read_part(self, source: str, part: _Part) -> _Part | None:
+        """Run probes, and return what is left if the connection is lost after some results."""
+        request = json.dumps(self._create_request(source, part)).encode() + b"\n"
+        until = time.monotonic() + part.length.get_timeout_s(part.probes)
+        received: list[Summary] = []
         ended = False
-        for line in self._send(source, request, until):
-            ended = self._add_line(source, line) or ended
+        try:
+            for line in self._send(source, request, until):
+                ended = self._add_line(source, line, received) or ended
+        except LostConnectionError:
+            if not received:
+                raise
+            rest = None if ended else part.subtract(received)
+            if rest:
+                self.session.observe(Note(RESUMED, source))
+            return rest
         if not ended and not self.stop.is_set():
             raise UnreachableError("the probe agent ended before the run was complete", scope=source)
+        return None
 
     def _send(self, source: str, request: bytes, until: float) -> Iterator[bytes]:
         if source == LOCAL:
@@ -140,11 +186,11 @@ class _Run:
         pod = Ref("Pod", name, cluster.namespace)
         return sources.run_in_pod(self.session.kube[source], pod, request, until, self.stop.is_set)
 
-    def _create_request(self, source: str) -> dict[str, Any]:
+    def _create_request(self, source: str, part: _Part) -> dict[str, Any]:
         request: dict[str, Any] = {
-            "probes": [probe.as_json() for probe in self.plan.probes[source]],
-            "count": self.length.count,
-            "for_s": self.length.for_s,
+            "probes": [probe.as_json() for probe in part.probes],
+            "count": part.length.count,
+            "for_s": part.length.for_s,
             "window_s": self.length.window_s,
         }
         if not self.length.may_repeat:
@@ -155,8 +201,8 @@ class _Run:
             request["identities"] = {name: self.get_identity(source, name) for name in names}
         return request
 
-    def _add_line(self, source: str, line: bytes) -> bool:
-        """Add the results in a line of the agent's output. Return True for the last line."""
+    def _add_line(self, source: str, line: bytes, received: list[Summary]) -> bool:
+        """Add the results in a line of the agent's output, also to ``received``. Return True for the last line."""
         try:
             answer = json.loads(line)
             ended = "end" in answer
@@ -166,6 +212,7 @@ class _Run:
         if "error" in answer:
             is_new = source != LOCAL and any(each.target.mechanism in NEW for each in self.plan.probes[source])
             raise MeshkitError(f"{answer['error']}{OUTDATED if is_new else ''}", scope=source)
+        received += windows
         if windows:
             with self.lock:
                 self.windows.extend(windows)

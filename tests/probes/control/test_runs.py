@@ -7,13 +7,14 @@ import os
 import signal
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
 
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
-from meshkit.errors import ForbiddenError
+from meshkit.errors import ForbiddenError, LostConnectionError
 from meshkit.events import Note
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.probe_targets import mesh_runs, targets
@@ -101,6 +102,39 @@ def test_agent_error_is_reported(mesh: FakeFederation, answers: object, reason: 
     mesh.clusters["aks"].agents.answers = answers  # type: ignore[assignment]
     outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
     assert outcome.missing == {"aks": reason}
+
+
+def cut_after(mesh, *parts):
+    """Let each start of the agent report a number of probes in one second. All starts but the last are cut."""
+    left = list(parts)
+
+    def answer():
+        if sent := left.pop(0):
+            window = Summary(probe("aks", 1).series, 100.0, 1.0, reasons=Counter(refused=sent))
+            yield json.dumps({"windows": [window.as_json()]}).encode()
+        if left:
+            raise LostConnectionError("lost the connection to the pod")
+        yield END
+
+    mesh.clusters["aks"].agents.answers = answer
+
+
+@pytest.mark.parametrize(
+    ("length", "key", "requested"),
+    [(RunLength(count=10), "count", [10, 7, 7, 3]), (RunLength(for_s=9), "for_s", [9, 8, 8, 7])],
+)
+def test_run_continues_after_lost_connection_and_reports_gap(mesh, length, key, requested):
+    cut_after(mesh, 3, 0, 4, 3)
+    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), length)
+    assert [each[key] for each in mesh.clusters["aks"].agents.requests] == requested
+    assert ([each.sent for each in outcome.summaries.values()], outcome.missing) == ([10], {})
+    assert mesh.events.count(Note(runs.RESUMED, "aks")) == 2
+
+
+def test_source_is_missing_if_no_connection_lasts(mesh):
+    cut_after(mesh, *[0] * 20)
+    outcome = mesh_runs.run_probes(mesh.context(), plan(1, "aks"), RunLength(count=1))
+    assert outcome.missing == {"aks": "lost the connection to the pod"}
 
 
 def test_forbidden_exec_is_reported(mesh: FakeFederation) -> None:

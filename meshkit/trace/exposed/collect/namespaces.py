@@ -26,6 +26,7 @@ from meshkit.kubernetes import get_value, kubectl
 from meshkit.model.exposure import Exposure, Place
 from meshkit.model.nodes import LostNode, merge_lost
 from meshkit.pods.program import Program
+from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import DataSource
 from meshkit.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.trace.mesh import catalog
@@ -151,6 +152,7 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
     return {key: {address: results[address] for address in each} for key, each in addresses.items()}
 
 
+@repeated
 def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
     """Open and close a connection from a ready proxy to each ``HOST:PORT``. Return the results by address."""
     if not addresses:

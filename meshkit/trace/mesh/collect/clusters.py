@@ -17,6 +17,7 @@ from meshkit.fleet.pods import find_unready_containers
 from meshkit.kubernetes import get_condition, is_ready, secret_text
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect
+from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import Pod
 from meshkit.trace.mesh.evidence import PathEnd
 
@@ -128,6 +129,13 @@ def find_pod(kube: Kube, address: str) -> Pod | None:
     return None
 
 
+@repeated
+def _read_socket_files(kube: Kube, pod: Pod, container: str) -> list[str]:
+    with kube.exec(pod.name, pod.namespace, container, READ_SOCKETS) as execution:
+        end = monotonic() + EXEC_TIMEOUT_S
+        return [line.decode(errors="replace") for line in execution.lines(end, lambda: False)]
+
+
 def read_sockets(kube: Kube, pod: Pod) -> tuple[frozenset[tuple[str, int]], int]:
     """Return a pod's listening sockets and the number of its recent half-open connections.
 
@@ -136,9 +144,7 @@ def read_sockets(kube: Kube, pod: Pod) -> tuple[frozenset[tuple[str, int]], int]
     failure = MeshkitError(f"pod {pod.name} has no container")
     for container in pod.containers:
         try:
-            with kube.exec(pod.name, pod.namespace, container, READ_SOCKETS) as execution:
-                end = monotonic() + EXEC_TIMEOUT_S
-                lines = [line.decode(errors="replace") for line in execution.lines(end, lambda: False)]
+            lines = _read_socket_files(kube, pod, container)
         except MeshkitError as error:
             failure = error
             lines = []

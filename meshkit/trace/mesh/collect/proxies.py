@@ -16,6 +16,7 @@ from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.redaction.messages import shorten
+from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import DataSource, Pod
 from meshkit.trace.mesh.collect import servers
 from meshkit.trace.mesh.collect.control_plane import Unavailable
@@ -127,6 +128,7 @@ def create_tag() -> str:
     return f"meshkit-trace-{uuid.uuid4().hex[:12]}"
 
 
+@repeated
 def send_request(kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str) -> TaggedRequest:
     """Send a GET request and return its result. Envoy closes the connection if Envoy can't forward the request."""
     lines = (

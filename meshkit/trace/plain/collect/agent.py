@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import replace
+from functools import partial
 from itertools import chain, repeat
 from typing import Any
 
 from meshkit.backends.base.kube import Execution, Kube
-from meshkit.errors import MeshkitError
+from meshkit.errors import LostConnectionError, MeshkitError
 from meshkit.kubernetes import get_name
 from meshkit.pods.program import Program
 from meshkit.redaction.messages import redact
+from meshkit.runtime.repeats import repeated
 from meshkit.trace.plain.collect.containers import Container
 from meshkit.trace.plain.pod import messages
 from meshkit.trace.plain.pod.messages import Attempt, Burst, Lookup, Question, Request, Task
@@ -35,19 +37,24 @@ MARGIN_S = 60.0
 
 
 class Agent:
-    """The program in the source's network."""
+    """The program in the source's network. After a lost connection, it starts again and repeats the open tasks."""
 
-    def __init__(self, execution: Execution) -> None:
-        self._execution = execution
-        self.run([])
+    def __init__(self, start: Callable[[], AbstractContextManager[Execution]]) -> None:
+        self._start = start
+        self._stack = ExitStack()
+        self._execution: Execution | None = None
+
+    def close(self) -> None:
+        """End the program."""
+        self._execution = None
+        self._stack.close()
 
     def run(self, tasks: Sequence[Task], pauses_s: Sequence[float] = ()) -> list[Any]:
         """Start tasks with these pauses after them, and return their results in order."""
         paced = zip(tasks, chain(pauses_s, repeat(0)), strict=False)
         listed = [(type(task).__name__, vars(task), pause_s) for task, pause_s in paced]
-        self._execution.send(json.dumps(listed).encode() + b"\n")
-        until = time.monotonic() + MARGIN_S + sum(pauses_s) + max(map(_get_longest_s, tasks), default=0)
-        line = next(self._execution.lines(until, lambda: False), b"")
+        timeout_s = MARGIN_S + sum(pauses_s) + max(map(_get_longest_s, tasks), default=0)
+        line = self._exchange(json.dumps(listed).encode() + b"\n", timeout_s)
         try:
             results = [RESULTS[type(task)](**fields) for task, fields in zip(tasks, json.loads(line), strict=True)]
         except (ValueError, TypeError) as error:
@@ -65,14 +72,26 @@ class Agent:
         lookup: Lookup = self.run([question])[0]
         return lookup
 
+    @repeated
+    def _exchange(self, line: bytes, timeout_s: float) -> bytes:
+        try:
+            self._execution = self._execution or self._stack.enter_context(self._start())
+            self._execution.send(line)
+            return next(self._execution.lines(time.monotonic() + timeout_s, lambda: False), b"")
+        except LostConnectionError:
+            self.close()
+            raise
+
 
 @contextmanager
 def start_agent(kube: Kube, container: Container) -> Iterator[Agent]:
     """Start the program. It ends when its connection closes."""
     pod = get_name(container.pod)
     namespace = container.pod["metadata"]["namespace"]
-    with PROGRAM.execute(kube, container.name, pod=pod, namespace=namespace, container=container.name) as execution:
-        yield Agent(execution)
+    start = partial(PROGRAM.execute, kube, container.name, pod=pod, namespace=namespace, container=container.name)
+    with closing(Agent(start)) as agent:
+        agent.run([])
+        yield agent
 
 
 def _get_longest_s(task: Task) -> float:

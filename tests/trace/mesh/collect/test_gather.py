@@ -18,7 +18,7 @@ from fakes import envoy
 from fakes.clock import START
 from fakes.servers import CertificateFiles, kubeconfig, raw_server
 from fakes.shop import LISTENERS, NEAR, ROUTE, SOCKETS, Shop
-from meshkit.backends import kube as kube_module
+from meshkit.backends import kube_requests
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Ref, Reply
 from meshkit.backends.kube import KubeClient
@@ -144,7 +144,7 @@ def test_unreachable_api_server_does_not_affect_other_cluster(shop: Shop) -> Non
 def test_hanging_api_server_is_skipped_after_the_first_step(
     shop: Shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hung: str, other: str
 ) -> None:
-    monkeypatch.setattr(kube_module, "TIMEOUT", urllib3.Timeout(connect=0.05, read=0.05))
+    monkeypatch.setattr(kube_requests, "TIMEOUT", urllib3.Timeout(connect=0.05, read=0.05))
     context, taken = shop.mesh.context(), list[socket.socket]()
 
     def consul(name: str) -> Consul:
