@@ -82,10 +82,8 @@ def test_bench_failover_compares_meshkit_with_defaults(lab: Lab, tmp_path: Path)
 def test_bench_federate_compares_meshkit_with_helm(lab: Lab, tmp_path: Path) -> None:
     Mesh(lab).destroy()  # the benchmark needs clusters without Consul
     figures = run_benchmark("bench-federate", tmp_path, "--clusters", *lab.names, environment=lab.environment)
-    assert figures["federate_s"] > 0
-    assert figures["plain_s"] > 0
-    assert figures["status_ms"] > 0
-    assert figures["kubectl_ms"] > 0
+    for found in (figures, figures["laptop"]):
+        assert min(found[key] for key in ("federate_s", "plain_s", "status_ms", "kubectl_ms")) > 0
 
 
 def test_bench_diagnose_compares_meshkit_with_kubectl(lab: Lab, tmp_path: Path) -> None:

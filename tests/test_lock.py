@@ -63,7 +63,12 @@ def test_lock_pins_packages_by_version_and_checksum(tmp_path: Path) -> None:
 
     subprocess.run([shutil.copy(SCRIPT, tmp_path / "scripts")], check=True)
 
-    locks = ("scripts/requirements.lock", "scripts/dev.lock", "meshkit/lab/tools/go.lock")
+    locks = (
+        "scripts/requirements.lock",
+        "scripts/dev.lock",
+        "meshkit/lab/tools/go.lock",
+        "meshkit/lab/tools/proxy-envoy.lock",
+    )
     assert [_pinned(tmp_path / lock) for lock in locks] == [
         {"runtime", "proxy", "hatchling", "editables"},
         {"tester", "helper"},

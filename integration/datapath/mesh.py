@@ -30,6 +30,7 @@ from meshkit.expose.pod import envoy
 from meshkit.expose.pod.endings import LOG, LOG_OPTIONS
 from meshkit.expose.pod.envoy_parts import create_address, create_extension
 from meshkit.expose.pod.names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
+from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
 from meshkit.model.federation import Datacenter, Federation
@@ -120,7 +121,10 @@ class Pod:
             bootstrap = json.loads((self.folder / "bootstrap.json").read_text())
             is_released = not (self.folder / LOG).exists()
             options = envoy.OPTIONS[len(LOG_OPTIONS) :] if is_released else envoy.OPTIONS
-            with local_envoy.run(self.folder, bootstrap, *options, is_started=self._responds) as self.envoy:
+            program = toolchain.envoy() if is_released else toolchain.proxy_envoy()
+            with local_envoy.run(
+                self.folder, bootstrap, *options, is_started=self._responds, program=program
+            ) as self.envoy:
                 yield self
 
     def _responds(self):

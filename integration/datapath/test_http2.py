@@ -283,9 +283,9 @@ def abort(session, number, *headers):
     session.reset(number, ErrorCodes.INTERNAL_ERROR)
 
 
-def test_difference_reset_of_a_server_loses_its_code(paths):
+def test_internal_error_of_a_server_arrives(paths):
     (direct, _), (proxied, _) = paths.contrast(ask(CALL), abort)
-    assert (direct["end"], proxied["end"]) == ("reset 2", "reset 0")
+    assert direct["end"] == proxied["end"] == "reset 2"
 
 
 def test_difference_reset_of_a_client_loses_its_code(paths):
@@ -298,11 +298,11 @@ def test_difference_reset_of_a_client_loses_its_code(paths):
         session.send(number, OK, ends=False)
         return session.finish(number)["end"]
 
-    assert paths.contrast(client, script) == ((None, ["reset 8"]), (None, ["reset 0"]))
+    assert paths.contrast(client, script) == ((None, ["reset 8"]), (None, ["reset 2"]))
 
 
-@pytest.mark.parametrize(("headers", "is_noticed"), [((), False), ((("content-length", "9"),), True)])
-def test_difference_reset_looks_complete_to_curl_unless_the_response_has_a_length(paths, headers, is_noticed):
+@pytest.mark.parametrize("headers", [(), (("content-length", "9"),)])
+def test_curl_notices_reset_of_a_response(paths, headers):
     def script(session, number):
         session.send(number, (*OK, *headers), b"part", ends=False)
         assert has_part.acquire(timeout=WAIT_S)
@@ -319,7 +319,7 @@ def test_difference_reset_looks_complete_to_curl_unless_the_response_has_a_lengt
 
     has_part = threading.Semaphore(0)
     paths.server.script = script
-    assert [fails(port) for port in (paths.server.port, paths.tcp, paths.http2)] == [True, True, is_noticed]
+    assert [fails(port) for port in (paths.server.port, paths.tcp, paths.http2)] == [True, True, True]
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
@@ -333,4 +333,4 @@ def test_difference_early_response_is_cut_unless_the_client_has_ended_its_stream
         session.send(number, OK, MEGABYTE[:60_000], DONE)
 
     (direct, _), (proxied, _) = paths.contrast(client, script, window=100)
-    assert (direct, proxied) == ("whole", "whole" if has_ended else "reset 0")
+    assert (direct, proxied) == ("whole", "whole" if has_ended else "reset 2")

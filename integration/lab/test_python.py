@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.lab import images
+from meshkit.lab import images, interpreter
 
 pytestmark = pytest.mark.lab
 
@@ -38,6 +38,13 @@ def test_python3_has_standard_library(tmp_path: Path) -> None:
     loaded = re.findall(r"code object from '(\S+)'", done.stderr)
     assert loaded
     assert [path for path in loaded if not path.endswith(".pyc")] == []
+
+
+def test_python3_for_benchmarks_has_no_compiled_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(interpreter.COMPILED_VARIABLE, "0")
+    _unpack(tmp_path)
+    assert not list(tmp_path.rglob("*.pyc"))
+    subprocess.run(["chroot", tmp_path, "/usr/local/bin/python3", "-Bc", PROGRAM], capture_output=True, check=True)
 
 
 def _unpack(folder: Path) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from meshkit.events import Observer, Progress
-from meshkit.lab import addons, api, components, configs, mounts, network, node, pki
+from meshkit.lab import addons, api, components, configs, containerd, mounts, network, node, pki
 from meshkit.lab.command import kill_all, spawn
 from meshkit.lab.components import CLOUD, TRAFFIC
 from meshkit.lab.toolchain import tool
@@ -23,6 +23,8 @@ def up(cluster: Cluster, archives: Sequence[Path], observe: Observer) -> bool:
 
     Stopped nodes stay stopped. Return False if the cluster was already running.
     """
+    for each in filter(node.is_running, cluster.nodes):
+        containerd.import_missing(each, archives)  # another version of meshkit may have started the node
     if is_running(cluster):
         return False
     needs_control_plane = not cluster.has_zones or not _has_control_plane(cluster)

@@ -42,7 +42,7 @@ def start(node: Node, archives: Sequence[Path]) -> int:
     if not root.exists():
         _copy_images(_import_once(archives), root)
     pid = _run(node, node.namespace)
-    _import_missing(node, archives)  # the node may have the images of another version of meshkit
+    import_missing(node, archives)  # the node may have the images of another version of meshkit
     return pid
 
 
@@ -59,10 +59,11 @@ def _run(node: Node, namespace: str = "") -> int:
     return pid
 
 
-def _import_missing(node: Node, archives: Sequence[Path]) -> None:
+def import_missing(node: Node, archives: Sequence[Path]) -> None:
+    """Import those of the lab's images that a running node lacks."""
     present = _image_names(node)
     for image, archive in zip(images.catalog(), archives, strict=True):
-        if image.name not in present:
+        if not present.issuperset(image.names):
             _ctr(node, "images", "import", archive)
 
 
@@ -78,7 +79,7 @@ def _import_once(archives: Sequence[Path]) -> Path:
             root = configs.containerd_root(IMAGES)
             mounts.delete(root)
             _run(IMAGES)
-            _import_missing(IMAGES, archives)
+            import_missing(IMAGES, archives)
             kill_all(IMAGES.name)
             root.rename(data)
     return data

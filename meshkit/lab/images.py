@@ -32,8 +32,15 @@ UNUSED_S = 7 * 24 * 3600.0
 
 PAUSE = "meshkit.local/pause:1"
 COREDNS = "meshkit.local/coredns:1"
-ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
+ENVOY = "docker.io/envoyproxy/envoy:v1.36.13"
+PROXY_ENVOY = "docker.io/envoyproxy/envoy:v1.39.6"
+"""The names that users' clusters pull. The lab's images contain the newest patch of each series that it can install."""
+
+RELEASED_ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
+"""The name that the federations of earlier releases use."""
+
 PYTHON = "docker.io/library/python:3.13-slim"
+ENVOY_PATH = "/usr/local/bin/envoy"
 LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
 ELF = b"\x7fELF"
 CONSUL_ENTRYPOINT = Path(__file__).with_name("docker-entrypoint.sh")
@@ -53,6 +60,12 @@ class Image:
     accounts: str = "root:x:0:0::/:/bin/sh\n"
     keeps_times: bool = False
     """Whether files in the image keep their modification time. Python needs the time to use compiled modules."""
+    aliases: tuple[str, ...] = ()
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """Return all names of the image."""
+        return self.name, *self.aliases
 
 
 def get_consul_image() -> str:
@@ -79,7 +92,8 @@ def catalog() -> tuple[Image, ...]:
             folders=("/consul/data", "/consul/config"),
             accounts="root:x:0:0::/:/bin/sh\nconsul:x:100:1000::/consul:/bin/sh\n",
         ),
-        Image(ENVOY, {"/usr/local/bin/envoy": toolchain.envoy()}, "101:101", ("/usr/local/bin/envoy",)),
+        Image(ENVOY, {ENVOY_PATH: toolchain.envoy()}, "101:101", (ENVOY_PATH,), aliases=(RELEASED_ENVOY,)),
+        Image(PROXY_ENVOY, {ENVOY_PATH: toolchain.proxy_envoy()}, "101:101", (ENVOY_PATH,)),
         Image(PYTHON, interpreter.files(), "0", ("/usr/local/bin/python3",), keeps_times=True),
     )
 
@@ -166,7 +180,7 @@ def _write_archive(image: Image, path: Path) -> None:
     _write_layer(image, layer)
     with layer.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
-    manifest = [{"Config": "config.json", "RepoTags": [image.name], "Layers": ["layer.tar"]}]
+    manifest = [{"Config": "config.json", "RepoTags": image.names, "Layers": ["layer.tar"]}]
     with tarfile.open(path, "w") as archive:
         _add(archive, "manifest.json", json.dumps(manifest).encode())
         _add(archive, "config.json", json.dumps(_config(image, digest)).encode())

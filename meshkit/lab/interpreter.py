@@ -34,10 +34,19 @@ EXCLUDED = frozenset(
 )
 """Files and folders of the standard library that the image doesn't need, such as tests and GUI modules."""
 
+COMPILED_VARIABLE = "MESHKIT_LAB_COMPILED_PYTHON"
+"""With ``0``, the image has no compiled modules, like the official one. Programs then need more CPU time to start."""
 
-@cache
+
 def files() -> dict[str, Path]:
     """Map paths in the image to files on this machine, for the Python binary and the standard library."""
+    if os.environ.get(COMPILED_VARIABLE) == "0":
+        return {inside: source for inside, source in _find_files().items() if source.suffix != ".pyc"}
+    return _find_files()
+
+
+@cache
+def _find_files() -> dict[str, Path]:
     library = Path(os.__file__).parent
     found = {f"{PREFIX}/bin/python3": Path(sys.executable).resolve()}
     for source in sorted(_library_files(library)):

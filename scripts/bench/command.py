@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import os
 import signal
 import sys
 import tempfile
@@ -18,6 +19,7 @@ from typing import Any
 
 from meshkit.cli import console
 from meshkit.errors import MeshkitError
+from meshkit.lab import interpreter
 from meshkit.model.federation import LIGHT_CHART, OFFICIAL_CHART
 
 Figures = dict[str, Any]
@@ -42,6 +44,7 @@ def add_chart_options(to: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace, measure: Callable[[], Figures], table: Callable[[Figures], Table]) -> Figures:
     """Measure, print the table, write the JSON file and return the figures. Exit if a measurement fails."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    os.environ.setdefault(interpreter.COMPILED_VARIABLE, "0")  # new lab clusters get a Python like the published one
     try:
         figures = measure()
     except MeshkitError as error:

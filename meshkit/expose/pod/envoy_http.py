@@ -39,6 +39,8 @@ RUNTIME = {
                 "name": "http",
                 "static_layer": {
                     "envoy.reloadable_features.http_reject_path_with_fragment": False,
+                    # Envoy would pass a server's reset on to the other proxy, and drop the data that came before it.
+                    "envoy.reloadable_features.ssl_socket_report_connection_reset": False,
                     # Envoy would close a connection, with all its streams, after 250 calls that a client cancels early.
                     "overload.premature_reset_total_stream_count": MANY,
                 },
@@ -46,7 +48,7 @@ RUNTIME = {
         ]
     },
 }
-"""The settings for HTTP that Envoy reads only at its start."""
+"""The settings that Envoy reads only at its start."""
 
 FRAME_LIMITS = {
     "max_outbound_control_frames": 10_000,
