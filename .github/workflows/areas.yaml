@@ -18,6 +18,7 @@ jobs:
           - --area federate
           - --area operations
           - --area expose
+          - --area laptop
           - --area verdict
           - --area databases
           - --area deploy

@@ -58,7 +58,20 @@ def log_in_briefly(mesh, folder, *, announced_s):
 
 def count_probes(mesh, count):
     """Run probes for longer than a connection or a credential lasts. Return the counts, and the messages."""
-    done = mesh.meshkit("probe", "run", *mesh.names, "--count", str(count), "--interval", "0.5s", "-o", "json")
+    done = mesh.meshkit(
+        "probe",
+        "run",
+        "--from",
+        mesh.names[0],
+        "--to",
+        mesh.names[1],
+        "--count",
+        str(count),
+        "--interval",
+        "0.5s",
+        "-o",
+        "json",
+    )
     return {each["sent"] for each in json.loads(done.stdout)["series"]}, done.stderr
 
 
@@ -101,8 +114,8 @@ def test_commands_succeed_while_new_connections_are_lost(mesh, store, namespace,
             probe matrix
             probe bandwidth NEAR FAR --yes --for 2s
             probe schedule
-            probe unschedule --yes
-            capture NEAR --for 2s --yes
+            probe schedule delete --yes
+            capture NEAR --for 2s
             rotate gossip --yes
             support-bundle --write {tmp_path}/bundle.tar.gz
             """,
