@@ -11,7 +11,7 @@ from typing import Any
 import urllib3
 from kubernetes import client
 
-from meshkit.backends import api_client, handshakes, proxy, tls
+from meshkit.backends import api_client, proxy, tls, tls_pools
 from meshkit.backends.credentials import Credential, Login, create_entry_error
 
 IDLE_CONNECTIONS = 32
@@ -42,6 +42,12 @@ class Session:
     headers: tuple[tuple[str, str], ...] = field(repr=False)
     tls: ssl.SSLContext | None
     client: client.ApiClient
+    pool: urllib3.PoolManager
+
+    def take_idle_socket(self, url: str) -> ssl.SSLSocket | None:
+        """Return an idle connection to the server for a WebSocket, which saves two round trips."""
+        pool = self.pool.connection_from_url(url)
+        return pool.take_idle_socket() if isinstance(pool, tls_pools.TlsPool) else None
 
 
 class ApiServer:
@@ -76,10 +82,10 @@ class ApiServer:
         if credential.header and "Authorization" not in dict(headers):
             headers += (("Authorization", credential.header),)
         if old and (old.credential.certificate, old.credential.key) == (credential.certificate, credential.key):
-            return Session(credential, headers, old.tls, old.client)
+            return Session(credential, headers, old.tls, old.client, old.pool)
         context = self._create_tls_context(credential) if self.endpoint.is_https else None
         pool = create_pool(self.endpoint, context)
-        return Session(credential, headers, context, api_client.create_client(self.endpoint.url, pool))
+        return Session(credential, headers, context, api_client.create_client(self.endpoint.url, pool), pool)
 
     def _create_tls_context(self, credential: Credential) -> ssl.SSLContext:
         context = tls.create_context(self.endpoint.ca, insecure=self.endpoint.insecure)
@@ -101,7 +107,7 @@ def create_pool(endpoint: Endpoint, context: ssl.SSLContext | None) -> urllib3.P
         options["proxy_ssl_context"] = tls.create_context(endpoint.ca, insecure=endpoint.insecure)
     if endpoint.proxy:
         return proxy.create_pool(endpoint.proxy, options)
-    return handshakes.mark_handshakes(urllib3.PoolManager(**options))
+    return tls_pools.use_tls_pools(urllib3.PoolManager(**options))
 
 
 def _get_connection_options(endpoint: Endpoint) -> dict[str, Any]:

@@ -58,7 +58,11 @@ class PodChannel:
 
 def _connect(endpoint: Endpoint, session: Session, path: str, protocols: Sequence[str], timeout_s: float) -> Any:
     options: dict[str, Any] = {"sslopt": {"context": session.tls, "server_hostname": endpoint.server_name}}
-    options |= _create_proxy_options(endpoint, session, timeout_s) if endpoint.proxy else _DIRECT
+    if idle := session.take_idle_socket(endpoint.url):
+        idle.settimeout(timeout_s)
+        options["socket"] = idle
+    else:
+        options |= _create_proxy_options(endpoint, session, timeout_s) if endpoint.proxy else _DIRECT
     connection = websocket.create_connection(
         endpoint.url.replace("http", "ws", 1) + path,
         timeout=timeout_s,

@@ -46,6 +46,9 @@ Upgrades would fail if another program has changed a field. AKS changes all webh
 REPOSITORY_NAME = "meshkit"
 """The temporary name under which helm knows a chart repository."""
 
+UNFINISHED = ("pending-", "uninstalling")
+"""The starts of the statuses that an interrupted helm leaves."""
+
 INSTALL_HINT = "install Helm 3.14 or later, or build it with: meshkit lab tools"
 T = TypeVar("T")
 
@@ -116,8 +119,10 @@ class HelmClient:
     ) -> None:
 
         async def go() -> None:
-            await self._repair(name, namespace, confirm)
             found = await self._current(name, namespace)
+            if found and found.status.startswith(UNFINISHED):
+                await self._repair(name, namespace, confirm)
+                found = await self._current(name, namespace)
             command = ["upgrade", name, chart, "--install", "--namespace", namespace, "--description", description]
             labels = create_release_labels(found.revision + 1 if found else 1, description)
             command += ["--labels", ",".join(f"{name}={value}" for name, value in labels.items())]
@@ -147,7 +152,7 @@ class HelmClient:
         status = found.status if found else ""
         if found and status.startswith("pending-"):
             await self._check_origin(name, namespace, found)
-        if status == "uninstalling" or status.startswith("pending-"):
+        if status.startswith(UNFINISHED):
             confirm()
         can_complete = status == "pending-install" or (status == "pending-upgrade" and forward)
         if found and can_complete and await self._complete_revision(name, namespace, found.revision):

@@ -61,7 +61,7 @@ class KubeClient:
         return frozenset(str(group["name"]) for group in self._requests.json("GET", "/apis").get("groups") or ())
 
     def clock(self) -> datetime:
-        return self._requests.get_date(self._requests.send(Request("GET", "/version")))
+        return self._requests.read_clock()
 
     def can(self, permission: Permission) -> bool:
         review = {

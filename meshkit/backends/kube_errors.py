@@ -12,7 +12,7 @@ from urllib3 import exceptions
 from websocket import WebSocketBadStatusException
 
 from meshkit.backends import connection_failure
-from meshkit.backends.handshakes import HandshakeLostError
+from meshkit.backends.tls_pools import HandshakeLostError
 from meshkit.errors import (
     ConflictError,
     ForbiddenError,

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
 from functools import partial
+from time import time
 from typing import Any
 
 import urllib3
@@ -19,6 +21,7 @@ from meshkit.kubernetes import kubectl
 from meshkit.runtime.repeats import repeat
 
 OK_BELOW = 300
+FRESH_S = 0.05
 TIMEOUT = urllib3.Timeout(connect=kube_errors.CONNECT_S, read=kube_errors.READ_S)
 
 
@@ -28,6 +31,15 @@ class Requests:
     def __init__(self, context: str, api: ApiServer) -> None:
         self._context = context
         self._api = api
+        self._last: tuple[float, str] = (0.0, "")
+
+    def read_clock(self) -> datetime:
+        """Return the server's time, to the second. Use the header of a response that has just arrived."""
+        arrived_s, date = self._last
+        if date and 0 <= time() - arrived_s < FRESH_S:
+            with suppress(ValueError):
+                return parsedate_to_datetime(date).astimezone(UTC)
+        return self.get_date(self.send(Request("GET", "/version")))
 
     def send(self, request: Request, *, stream: bool = False) -> urllib3.BaseHTTPResponse:
         """Send a request, and raise MeshkitError for an error status. ``stream`` leaves the response's body unread."""
@@ -36,6 +48,7 @@ class Requests:
         api_warnings.report(response.headers.getlist("Warning"))
         if response.status >= OK_BELOW:
             raise self._create_status_error(response, f"{request.method} {request.path}")
+        self._last = (time(), response.headers.get("Date", ""))
         return response
 
     def json(self, method: str, path: str, body: Any = None, **options: Any) -> Manifest:

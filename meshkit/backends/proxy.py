@@ -16,7 +16,7 @@ from urllib.request import getproxies_environment
 import urllib3
 from urllib3.connection import HTTPConnection
 
-from meshkit.backends import handshakes
+from meshkit.backends import tls_pools
 from meshkit.errors import UsageError
 
 SOCKS = ("socks5", "socks5h")
@@ -94,7 +94,7 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
             urllib3.make_headers(proxy_basic_auth=":".join(login), proxy_basic_auth_encoding="utf-8") if login else {}
         )
         address = f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}"
-        return handshakes.mark_handshakes(_ProxyPool(address, proxy_headers=headers, **options))
+        return tls_pools.use_tls_pools(_ProxyPool(address, proxy_headers=headers, **options))
 
     class Connection(HTTPConnection):
         def _new_conn(self) -> socket.socket:
@@ -103,13 +103,13 @@ def create_pool(url: str, options: dict[str, Any]) -> urllib3.PoolManager:
             except OSError as error:
                 raise urllib3.exceptions.ProxyError("SOCKS5", error) from error
 
-    class TlsConnection(Connection, handshakes.TlsConnection):
+    class TlsConnection(Connection, tls_pools.TlsConnection):
         pass
 
     class Pool(urllib3.HTTPConnectionPool):
         ConnectionCls = Connection
 
-    class TlsPool(urllib3.HTTPSConnectionPool):
+    class TlsPool(tls_pools.TlsPool):
         ConnectionCls = TlsConnection
 
     pool = urllib3.PoolManager(**options)

@@ -19,7 +19,7 @@ from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SE
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.server_versions import find_oldest_version
-from meshkit.fleet.concurrent_calls import Call, call_all
+from meshkit.fleet.concurrent_calls import Call, call_all, call_each
 from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes, was_ready
 from meshkit.kubernetes import get_labels, get_latest_start, is_ready, secret_text
 from meshkit.model.federation import (
@@ -36,6 +36,9 @@ from meshkit.model.federation import (
 from meshkit.pki import inspect
 
 Drift = Callable[[Datacenter], tuple[str, ...]]
+
+CONSUL_READS = 3
+"""The number of simultaneous requests to a Consul server. Each needs a port forward of its own."""
 
 
 def observe(context: Context, find_drift: Drift = lambda _: ()) -> FederationState:
@@ -72,12 +75,18 @@ def find_links(states: Sequence[DatacenterState]) -> Iterator[LinkState]:
 
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
     """Return the state of a datacenter. Raise MeshkitError if its cluster can't be read."""
-    state = _read_cluster(context, dc)
-    try:
-        consul = _read_consul(context.consul(dc.name), dc, neighbor.name)
-    except MeshkitError as error:
-        return replace(state, consul_error=error.message)
-    return replace(state, consul=consul, consul_version=consul.version)
+    results, errors = call_all(
+        {
+            "cluster": partial(_read_cluster, context, dc),
+            "consul": lambda: _read_consul(context.consul(dc.name), dc, neighbor.name),
+        }
+    )
+    if "cluster" in errors:
+        raise errors["cluster"]
+    state: DatacenterState = results["cluster"]
+    if "consul" in errors:
+        return replace(state, consul_error=errors["consul"].message)
+    return replace(state, consul=results["consul"], consul_version=results["consul"].version)
 
 
 def create_unreadable_state(dc: Datacenter, error: str) -> DatacenterState:
@@ -164,40 +173,55 @@ def _read_certificates(kube: Kube, dc: Datacenter, now: datetime) -> Iterator[Ce
 
 
 def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
-    """Read the state of a datacenter's Consul servers, and the catalogs of the datacenter and its neighbor."""
-    rules = consul.config_entries(config_entries.INTENTIONS)
-    defaults = consul.config_entries(PROXY_DEFAULTS)
+    """Read the state of a datacenter's Consul servers, and the catalogs of the datacenter and its neighbor.
+
+    With 200 datacenters, reading the catalogs of all datacenters from each one would take 40,000 calls.
+    """
+    reads: list[Call] = [
+        partial(_read_catalogs, consul, dc.name, neighbor),
+        partial(consul.config_entries, config_entries.INTENTIONS),
+        partial(consul.config_entries, PROXY_DEFAULTS),
+        partial(consul.config_entries, RESOLVER),
+        consul.gateways,
+        consul.wan_members,
+        consul.leader,
+        lambda: "" if dc.primary else acl.find_replication_problem(consul.acl_replication()),
+    ]
+    found = call_each(lambda read: read(), reads, limit=CONSUL_READS)
+    (catalogs, unavailable), rules, defaults, resolvers, gateways, members, leader, replication = found
     intentions = config_entries.intentions(rules)
     allowed = {rule.destination for rule in intentions if rule.action == "allow"}
-    gateways = consul.gateways()
-    members = consul.wan_members()
-    catalogs = {}
-    unavailable = {}
-    # With 200 datacenters, reading the catalogs of all datacenters from each one would take 40,000 calls.
-    for name in dict.fromkeys((dc.name, neighbor)):
-        try:
-            catalogs[name] = frozenset(consul.services(name))
-        except MeshkitError as error:
-            catalogs[name] = frozenset()
-            unavailable[name] = error.text
     return ConsulState(
-        leader=consul.leader(),
+        leader=leader,
         wan={member.name: member.status for member in members},
         gateways=frozenset(gateways),
-        replication="" if dc.primary else acl.find_replication_problem(consul.acl_replication()),
+        replication=replication,
         gateway_mode=config_entries.gateway_mode(defaults),
         default_deny=DEFAULT_DENY in intentions,
         catalogs=catalogs,
         unavailable=unavailable,
         advertised={
-            name: frozenset(host_port(*gateway.get_registered_address(entry)) for entry in found)
-            for name, found in gateways.items()
+            name: frozenset(host_port(*gateway.get_registered_address(entry)) for entry in entries)
+            for name, entries in gateways.items()
         },
         wan_addresses={member.name: member.address for member in members},
-        failovers=failover.parse(defaults, consul.config_entries(RESOLVER)),
+        failovers=failover.parse(defaults, resolvers),
         accessible=frozenset(allowed | {name for _, name in config_entries.find_permission_pairs(rules)}),
         version=find_oldest_version(members, dc.name),
     )
+
+
+def _read_catalogs(consul: Consul, *datacenters: str) -> tuple[dict[str, frozenset[str]], dict[str, str]]:
+    """Return the services of datacenters, and why some can't be read."""
+    catalogs = {}
+    unavailable = {}
+    for name in dict.fromkeys(datacenters):
+        try:
+            catalogs[name] = frozenset(consul.services(name))
+        except MeshkitError as error:
+            catalogs[name] = frozenset()
+            unavailable[name] = error.text
+    return catalogs, unavailable
 
 
 def find_link_problem(source: DatacenterState, target: DatacenterState) -> str:

@@ -26,6 +26,9 @@ POLL_S = 0.5
 MAX_CALLS = 56
 """Default limit of simultaneous calls. With more, requests wait so long for the CPU that they time out."""
 
+PER_SERVER = 8
+"""The limit of simultaneous calls to one server, each of which needs a connection."""
+
 
 class NoResponseError(UnreachableError, DeadlineError):
     """A call did not end before the deadline."""
@@ -73,6 +76,13 @@ def call_each(work: Callable[[A], T], items: Iterable[A], *, limit: int = MAX_CA
     for error in errors.values():
         raise error
     return list(results.values())
+
+
+def write_each(work: Callable[[A], object], items: Iterable[A]) -> None:
+    """Make independent writes to one server like ``call_each``. Also after Ctrl-C, no write outlasts this call."""
+    calls = {number: partial(work, item) for number, item in enumerate(items)}
+    for error in call_all(calls, cancel=lambda: None, limit=PER_SERVER)[1].values():
+        raise error
 
 
 def call_together(*calls: Call) -> list[Any]:

@@ -6,10 +6,12 @@ import base64
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.backends.kube_paths import KINDS
 from meshkit.errors import ForbiddenError, NotFoundError
+from meshkit.fleet.concurrent_calls import call_each
 from meshkit.kubernetes import MANAGED, get_value
 from meshkit.model.deletions import PROTECTED_KINDS, RELEASE, Deletion
 
@@ -123,16 +125,19 @@ class ProtectedObjects:
 
     def _list_of_release(self, release: str, namespace: str) -> Iterator[tuple[Ref, Manifest]]:
         owner = {"meta.helm.sh/release-name": release, "meta.helm.sh/release-namespace": namespace}
-        for kind in PROTECTED_KINDS:
-            place = namespace if kind in NAMESPACED_KINDS else ""
-            selector = HELM_SELECTOR if kind in NUMEROUS_KINDS else ""
-            try:
-                listed = self.kube.list_metadata(kind, place, selector=selector)
-            except ForbiddenError:  # a team may have rights only within the namespace, and so has its helm
-                continue
-            for metadata in listed:
+        for listed in call_each(partial(self._list_kind, namespace), PROTECTED_KINDS):
+            for ref, metadata in listed:
                 if owner.items() <= (metadata.get("annotations") or {}).items():
-                    yield Ref(kind, metadata["name"], place), metadata
+                    yield ref, metadata
+
+    def _list_kind(self, namespace: str, kind: str) -> list[tuple[Ref, Manifest]]:
+        place = namespace if kind in NAMESPACED_KINDS else ""
+        selector = HELM_SELECTOR if kind in NUMEROUS_KINDS else ""
+        try:
+            listed = self.kube.list_metadata(kind, place, selector=selector)
+        except ForbiddenError:  # a team may have rights only within the namespace, and so has its helm
+            return []
+        return [(Ref(kind, metadata["name"], place), metadata) for metadata in listed]
 
     def _find_in_namespace(self, namespace: str) -> Iterator[Deletion]:
         why = f"namespace {namespace} is deleted"

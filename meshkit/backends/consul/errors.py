@@ -10,7 +10,7 @@ import urllib3
 from consul import base as consul_base
 
 from meshkit.backends import connection_failure
-from meshkit.backends.handshakes import HandshakeLostError
+from meshkit.backends.tls_pools import HandshakeLostError
 from meshkit.errors import (
     ElectionError,
     ForbiddenError,

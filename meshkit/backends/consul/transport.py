@@ -12,8 +12,8 @@ import urllib3
 from consul import base as consul_base
 
 from meshkit.backends.consul.errors import convert_errors
-from meshkit.backends.handshakes import TlsPool
 from meshkit.backends.tls import verify_like_go
+from meshkit.backends.tls_pools import TlsPool
 from meshkit.files import spool
 from meshkit.runtime.repeats import repeat
 

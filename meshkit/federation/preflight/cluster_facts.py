@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from meshkit.backends.base.clock import Clock
 from meshkit.backends.base.kube import Kube, Manifest, Permission, Ref
@@ -16,7 +17,7 @@ from meshkit.federation.cluster_features import read_features
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker, read_marker
 from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, allow_for_autoscaler, read_capacity
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.fleet.concurrent_calls import call_each, call_together
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter
 from meshkit.platforms.catalog import get_platform
@@ -33,7 +34,7 @@ SERVICE_FIELDS = (
 )
 """The fields of Services that preflight reads. Whole Services need much memory in large clusters."""
 
-REVIEWS_AT_ONCE = 8
+REVIEWS_AT_ONCE = 16
 VERBS = ("get", "list", "create", "patch", "delete")
 
 
@@ -162,21 +163,24 @@ def _find_missing_permissions(kube: Kube, needed: Sequence[Permission]) -> tuple
 def _read_objects(facts: ClusterFacts, kube: Kube, datacenter: Datacenter) -> ClusterFacts:
     """Return the facts with additional facts from the cluster's objects, which need permission to read."""
     namespace = datacenter.namespace
-    found = kube.get(Ref("Namespace", namespace))
-    marker = read_marker(kube, namespace)
-    servers = kube.list("StatefulSet", selector=SERVER_SELECTOR)
+    found, marker, servers, nodes, services, classes, features, public = call_together(
+        partial(kube.get, Ref("Namespace", namespace)),
+        partial(read_marker, kube, namespace),
+        partial(kube.list, "StatefulSet", selector=SERVER_SELECTOR),
+        partial(kube.list, "Node", only=NODE_FIELDS),
+        partial(kube.list, "Service", only=SERVICE_FIELDS),
+        partial(kube.list, "StorageClass"),
+        partial(read_features, kube),
+        partial(kube.get, Ref("Service", GATEWAY_SERVICE, namespace)),
+    )
     ours = next((s for s in servers if s["metadata"]["namespace"] == namespace), None)
     elsewhere = {s["metadata"]["namespace"] for s in servers} - {namespace}
     marked = next((place for place in sorted(elsewhere) if _is_marked(kube, place)), "")
     wanted = str(get_value(datacenter.values, "server.storageClass") or "")
-    nodes = kube.list("Node", only=NODE_FIELDS)
-    services = kube.list("Service", only=SERVICE_FIELDS)
-    features = read_features(kube)
-    public = kube.get(Ref("Service", GATEWAY_SERVICE, namespace))
     has_load_balancer = any((s.get("status", {}).get("loadBalancer") or {}).get("ingress") for s in services)
     return replace(
         facts,
-        storage_class=_find_storage_class(kube.list("StorageClass"), wanted),
+        storage_class=_find_storage_class(classes, wanted),
         wanted_storage_class=wanted,
         has_load_balancer=has_load_balancer,
         may_have_load_balancer=has_load_balancer or any(node["spec"].get("providerID") for node in nodes),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Manifest
@@ -16,6 +17,7 @@ from meshkit.consul.names import INJECTOR_SELECTOR, SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.config_entries import compare_and_set, controller, resource_store
 from meshkit.federation.context import Context
+from meshkit.fleet.concurrent_calls import PER_SERVER, call_each, write_each
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 
@@ -73,8 +75,7 @@ def _policies(context: Context, consul: Consul) -> Iterator[Change]:
 
 def _find_changes(context: Context, consul: Consul) -> Iterator[Change]:
     primary = context.federation.primary.name
-    for spec in _tokens(context):
-        held = consul.token(_secret(context, spec.name))
+    for spec, held in zip(_tokens(context), _read_tokens(context, consul), strict=True):
         if held is None or not spec.matches(held):
             yield Change("update" if held else "create", f"ACL token {spec.name}", primary)
     defaults = next(iter(consul.config_entries(PROXY_DEFAULTS)), None)
@@ -93,8 +94,7 @@ def require_data(context: Context, consul: Consul | None, secondaries: Sequence[
     Otherwise, the other datacenters would delete all their tokens and intentions as soon as they replicate from the
     primary.
     """
-    tokens = [_secret(context, spec.name) for spec in _tokens(context)]
-    if consul and any(consul.token(token) for token in tokens):
+    if consul and any(_read_tokens(context, consul)):
         return
 
     found = set()
@@ -102,7 +102,7 @@ def require_data(context: Context, consul: Consul | None, secondaries: Sequence[
     def look(dc: Datacenter) -> None:
         def pending() -> str:
             consul = context.consul(dc.name)  # raises UnreachableError while the servers start
-            if any(consul.token(token) for token in tokens):
+            if any(_read_tokens(context, consul)):
                 found.add(dc.name)
             return ""
 
@@ -120,13 +120,22 @@ def require_data(context: Context, consul: Consul | None, secondaries: Sequence[
 
 def write_acls(context: Context, consul: Consul) -> None:
     """Create or update the ACL policies and tokens in the primary."""
-    for name, rules in acl.policies(official=context.federation.official).items():
-        consul.write_policy(name, rules, f"created by meshkit: {name}")
-    for spec in _tokens(context):
-        secret = _secret(context, spec.name)
-        held = consul.token(secret)
-        if held is None or not spec.matches(held):
-            consul.write_token(secret, create_accessor(secret), spec.body())
+    policies = acl.policies(official=context.federation.official)
+    write_each(lambda name: consul.write_policy(name, policies[name], f"created by meshkit: {name}"), policies)
+    write_each(partial(_write_token, context, consul), _tokens(context))
+
+
+def _write_token(context: Context, consul: Consul, spec: acl.TokenSpec) -> None:
+    secret = _secret(context, spec.name)
+    held = consul.token(secret)
+    if held is None or not spec.matches(held):
+        consul.write_token(secret, create_accessor(secret), spec.body())
+
+
+def _read_tokens(context: Context, consul: Consul) -> list[Manifest | None]:
+    """Return what Consul stores for each of ``_tokens``."""
+    secrets = [_secret(context, spec.name) for spec in _tokens(context)]
+    return call_each(consul.token, secrets, limit=PER_SERVER)
 
 
 def write_entries(context: Context) -> None:

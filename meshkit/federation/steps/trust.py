@@ -10,6 +10,7 @@ import base64
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Manifest, Ref
@@ -20,6 +21,7 @@ from meshkit.federation import manifests, shared_state
 from meshkit.federation.context import Context
 from meshkit.federation.install import server_names
 from meshkit.federation.steps import certificates
+from meshkit.fleet.concurrent_calls import write_each
 from meshkit.kubernetes import MANAGED_SELECTOR
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -91,9 +93,18 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
 
 def _apply(context: Context, datacenter: Datacenter) -> None:
     shared_state.require_readable(context, datacenter)
+    secrets = []
     for manifest in create_manifests(context, datacenter):
-        if manifests.needs_apply(manifest, _find(context, datacenter, manifest)):
-            context.kube[datacenter.name].apply(manifest)
+        if manifest["kind"] == "Secret" and manifest["metadata"]["name"] != manifests.STATE_SECRET:
+            secrets.append(manifest)  # no other object depends on these
+        else:
+            _apply_object(context, datacenter, manifest)
+    write_each(partial(_apply_object, context, datacenter), secrets)
+
+
+def _apply_object(context: Context, datacenter: Datacenter, manifest: Manifest) -> None:
+    if manifests.needs_apply(manifest, _find(context, datacenter, manifest)):
+        context.kube[datacenter.name].apply(manifest)
 
 
 def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manifest]:

@@ -12,6 +12,7 @@ from typing import Any
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.fleet.cluster import Cluster, PlainCluster
+from meshkit.fleet.concurrent_calls import write_each
 from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import MANAGED, get_value
@@ -47,8 +48,7 @@ def create_config_maps(session: AnySession, cluster: Cluster, values: Mapping[st
     kube = session.kube[cluster.name]
     held = kube.list_metadata("ConfigMap", cluster.namespace, selector=PROBES_OBJECTS)
     existing = {metadata["name"] for metadata in held}
-    if get_archive_name() not in existing:
-        kube.apply(_create_archive(cluster))
+    missing = [] if get_archive_name() in existing else [_create_archive(cluster)]
     segments = get_value(values, "agent.results.segments")
     count = segments if isinstance(segments, int) else SEGMENTS
     for suffix, number in {"": count, **dict.fromkeys(ROLL_UPS, count_merged_segments(count))}.items():
@@ -56,7 +56,8 @@ def create_config_maps(session: AnySession, cluster: Cluster, values: Mapping[st
         for place in range(number):
             name = f"{PROBE_RELEASE}-{component}-{place}"
             if name not in existing:
-                kube.apply(_create_config_map(name, cluster, {"app": "mesh-probe", "component": component}))
+                missing.append(_create_config_map(name, cluster, {"app": "mesh-probe", "component": component}))
+    write_each(kube.apply, missing)
 
 
 def ensure_archive(session: AnySession, cluster: Cluster) -> str:

@@ -1,9 +1,12 @@
-"""Tell a connection that ends during its TLS handshake from one that ends after a request.
+"""Extend urllib3's TLS connections, so that callers can repeat requests safely and can reuse idle connections.
 
-urllib3 raises the same exceptions for both, but only in the first case no request can have arrived.
+urllib3 raises the same exceptions if a connection ends during the handshake and after a request. Only in the first
+case, no request can have arrived.
 """
 
 from __future__ import annotations
+
+import ssl
 
 import urllib3
 from urllib3.connection import HTTPSConnection
@@ -33,8 +36,17 @@ class TlsPool(urllib3.HTTPSConnectionPool):
 
     ConnectionCls = TlsConnection
 
+    def take_idle_socket(self) -> ssl.SSLSocket | None:
+        """Remove an idle connection from the pool, and return its socket for another protocol."""
+        connection = self._get_conn()
+        if isinstance(connection, TlsConnection) and isinstance(idle := connection.sock, ssl.SSLSocket):
+            connection.sock = None
+            return idle
+        connection.close()
+        return None
 
-def mark_handshakes(pools: urllib3.PoolManager) -> urllib3.PoolManager:
+
+def use_tls_pools(pools: urllib3.PoolManager) -> urllib3.PoolManager:
     """Let the HTTPS connections of a pool manager raise HandshakeLostError. Return the manager."""
     pools.pool_classes_by_scheme = {**pools.pool_classes_by_scheme, "https": TlsPool}
     return pools
