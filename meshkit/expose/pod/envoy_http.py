@@ -39,7 +39,8 @@ RUNTIME = {
                 "name": "http",
                 "static_layer": {
                     "envoy.reloadable_features.http_reject_path_with_fragment": False,
-                    # Envoy would pass a server's reset on to the other proxy, and drop the data that came before it.
+                    # Envoy would pass a server's reset on, also without a tunnel, and drop the data that came before.
+                    "envoy.reloadable_features.propagate_upstream_rst_through_tunneled_tcp_proxy": False,
                     "envoy.reloadable_features.ssl_socket_report_connection_reset": False,
                     # Envoy would close a connection, with all its streams, after 250 calls that a client cancels early.
                     "overload.premature_reset_total_stream_count": MANY,
