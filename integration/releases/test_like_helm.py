@@ -5,6 +5,7 @@ The cases follow Helm's pages on built-in objects, CRDs and hooks, and its packa
 
 import json
 import uuid
+from functools import partial
 
 import pytest
 from releases.twins import GUARD, WIDGET, Twins, create_crd, create_hook, create_map, create_workload
@@ -235,3 +236,83 @@ def test_last_hook_runs_after_pods_are_ready_if_helm_waits(twins):
     conditions = twins.lab.get(context, "-n", twins.ours, "deployment/app")["status"]["conditions"]
     (ready,) = (each["lastTransitionTime"] for each in conditions if each["type"] == "Available")
     assert twins.lab.get(context, "-n", twins.ours, "job/hook")["metadata"]["creationTimestamp"] >= ready
+
+
+def run_command(twins, *arguments, check=True):
+    """Run a subcommand of meshkit deploy on meshkit's side."""
+    return twins.lab.meshkit("deploy", *arguments, "-n", twins.ours, "--context", twins.lab.names[0], check=check)
+
+
+def read_status(twins, name="app"):
+    (status,) = json.loads(run_command(twins, "status", name, "-ojson", check=False).stdout)
+    return status["state"], status["drift"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "spec", "note"),
+    [
+        ("Deployment", {"paused": True}, "deployment/app is paused"),
+        ("StatefulSet", {"updateStrategy": {"type": "OnDelete"}}, "OnDelete, so only 0 of 1 pods are updated"),
+        ("StatefulSet", {"updateStrategy": {"rollingUpdate": {"partition": 1}}}, "partition 1, so only 0 of 1"),
+        ("DaemonSet", {"updateStrategy": {"type": "OnDelete"}}, "OnDelete, so only 0 of"),
+    ],
+    ids=["paused", "on-delete", "partition", "daemon-set"],
+)
+def test_held_update_succeeds_with_note(twins, kind, spec, note):
+    twins.write({"pods": create_workload(kind, **({} if kind == "Deployment" else spec))})
+    twins.deploy()
+    twins.write({"pods": create_workload(kind, "sleep 7200", **spec)})
+    twins.upgrade(twins.theirs)
+    assert note in twins.meshkit().stderr
+    assert twins.read_objects(twins.ours, "app") == twins.read_objects(twins.theirs, "app")
+    assert read_status(twins) == ("up to date", [])
+
+
+def test_held_install_succeeds_without_pods(twins):
+    twins.write({"pods": create_workload("Deployment", paused=True)})
+    twins.deploy()
+    assert read_status(twins) == ("not ready", [])
+
+
+def test_longest_name_with_dots_works_in_all_commands(twins):
+    name = "shop.example.v1.".ljust(53, "x")
+    twins.write({"map": create_map("one", value="{{ .Values.v }}")})
+    for value in (1, 2):
+        twins.deploy(f"--set=v={value}", name=name)
+    assert read_status(twins, name) == ("up to date", [])
+    assert name in run_command(twins, "history", name, "-ojson").stdout
+    twins.run_helm(twins.theirs, "rollback", name)
+    run_command(twins, "rollback", name, "--yes")
+    assert twins.read_objects(twins.ours, name) == twins.read_objects(twins.theirs, name)
+    run_command(twins, "delete", name, "--yes")
+    assert twins.read_objects(twins.ours, name) == []
+    assert twins.upgrade(twins.theirs, name=f"{name}x", check=False).returncode
+    assert twins.meshkit(name=f"{name}x", check=False).returncode == 2
+
+
+def test_zeros_that_server_fills_in_are_no_drift(twins):
+    ports = [
+        {"name": "tcp", "port": 53, "protocol": "TCP", "targetPort": 0},
+        {"name": "udp", "port": 53, "protocol": "UDP", "nodePort": 0},
+    ]
+    spec = {"type": "NodePort", "ports": ports}
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "dns"}, "spec": spec}
+    zeros = dict.fromkeys(("initialDelaySeconds", "periodSeconds", "timeoutSeconds", "failureThreshold"), 0)
+    container = {"readinessProbe": {"exec": {"command": ["true"]}} | zeros, "stdin": False}
+    twins.write({"service": service, "pods": create_workload("Deployment", container=container, replicas=0)})
+    twins.deploy()
+    assert read_status(twins) == ("up to date", [])
+
+    kubectl = partial(twins.lab.kubectl, twins.lab.names[0], "-n", twins.ours)
+    read_ports = partial(kubectl, "get", "service/dns", "-ojsonpath={.spec.ports}")
+    allocated = read_ports()
+    for target, path in (
+        ("service/dns", "/spec/ports/0/targetPort"),
+        ("deployment/app", "/spec/template/spec/containers/0/readinessProbe/periodSeconds"),
+    ):
+        kubectl("patch", target, "--type=json", "-p", json.dumps([{"op": "replace", "path": path, "value": 60}]))
+    state, lines = read_status(twins)
+    assert (state, len(lines)) == ("drifted", 2), lines
+    run_command(twins, "--heal", "--yes")
+    assert read_status(twins) == ("up to date", [])
+    assert read_ports() == allocated

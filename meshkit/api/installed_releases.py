@@ -10,9 +10,10 @@ from dataclasses import dataclass, replace
 from meshkit.api.release_access import Access, ReleaseChoice
 from meshkit.deploy import differences, healing, losses, records, release_status, revisions, rollbacks
 from meshkit.deploy.candidates import Candidates
-from meshkit.deploy.field_types import LABEL
+from meshkit.deploy.field_types import LABEL, MAX_LABEL_LENGTH
 from meshkit.deploy.outcomes import UNREACHABLE, ClusterChange, HistoryEntry, ReleaseStatus, Rollout
 from meshkit.deploy.records import Record
+from meshkit.deploy.release import MAX_RELEASE_NAME_LENGTH, RELEASE_NAME
 from meshkit.deploy.release_status import Sighting
 from meshkit.deploy.revisions import Revision
 from meshkit.deploy.run import Run
@@ -192,13 +193,19 @@ def delete(caller: Caller, choice: ReleaseChoice, *, parallel: int, keep_history
         return result
 
 
+def _check_names(choice: ReleaseChoice) -> None:
+    """Raise UsageError if Helm would refuse the release's name, or Kubernetes the namespace's."""
+    for noun, word, pattern, length in (
+        ("release", choice.name, RELEASE_NAME, MAX_RELEASE_NAME_LENGTH),
+        ("namespace", choice.namespace, LABEL, MAX_LABEL_LENGTH),
+    ):
+        if word and (len(word) > length or not re.fullmatch(pattern, word)):
+            raise UsageError(f"{word!r} is not the name of a {noun}", "list the releases: meshkit deploy status")
+
+
 @contextmanager
 def _search(caller: Caller, choice: ReleaseChoice) -> Iterator[_Search]:
-    for word in filter(None, (choice.name, choice.namespace)):
-        if not re.fullmatch(LABEL, word[:63]) or word[63:]:
-            raise UsageError(
-                f"{word!r} is not the name of a release or namespace", "list the releases: meshkit deploy status"
-            )
+    _check_names(choice)
     with ExitStack() as stack:
         access = Access(caller, choice, stack)
         found = access.select()

@@ -10,6 +10,7 @@ from meshkit.config import duration
 from meshkit.config.schema_base import convert_null
 
 LABEL = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
+MAX_LABEL_LENGTH = 63
 
 
 def _parse_duration(value: object) -> float:
@@ -32,7 +33,7 @@ def describe_label(length: int) -> Any:
     )
 
 
-Label = Annotated[str, describe_label(63)]
+Label = Annotated[str, describe_label(MAX_LABEL_LENGTH)]
 Text = Annotated[str, Field(pattern=r"^[^\x00-\x1f]+$")]
 Seconds = Annotated[float, BeforeValidator(_parse_duration), Field(le=86_400, description="a duration such as 30s")]
 Quantity = Annotated[float, BeforeValidator(_parse_quantity), Field(ge=0, description="a quantity such as 2 or 4Gi")]

@@ -31,6 +31,21 @@ PROTECTIONS = (
 )
 """Paths with the values that protect data. These values are never drift."""
 
+UNSET_IF_ZERO = frozenset(
+    {
+        # The API server fills these in.
+        *("nodePort", "healthCheckNodePort", "targetPort", "hostPort"),
+        *("timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"),
+        # The API server omits these.
+        *("initialDelaySeconds", "minReadySeconds", "paused", "publishNotReadyAddresses", "readOnly"),
+        *("hostNetwork", "hostPID", "hostIPC", "stdin", "stdinOnce", "tty"),
+    }
+)
+"""The fields of Services and workloads in which 0 or false means "not set", because their Go types are no pointers.
+
+In other fields, such as ``replicas`` and ``allowPrivilegeEscalation``, these values are settings.
+"""
+
 
 @dataclass(frozen=True)
 class Drift:
@@ -134,14 +149,12 @@ def restore(wanted: Any, live: Any, edited: Manifest | None) -> Any:
             return wanted
     fields = edited or {}
     if isinstance(live, dict) and isinstance(wanted, dict | None) and edited != {}:
-        names = {**live, **(wanted or {})}
+        given = {name: value for name, value in (wanted or {}).items() if value != 0 or name not in UNSET_IF_ZERO}
         found = {
-            name: restore(
-                (wanted or {}).get(name), live.get(name), None if KEPT.fullmatch(name) else fields.get(f"f:{name}")
-            )
-            for name in names
+            name: restore(given.get(name), live.get(name), None if KEPT.fullmatch(name) else fields.get(f"f:{name}"))
+            for name in live | given
         }
-        return {name: value for name, value in found.items() if value is not None} or wanted
+        return {name: value for name, value in found.items() if value is not None} or (wanted and given)
     if live and edited != {} and (key := differences.find_key(wanted, live)):
         return _restore_items(wanted or [], live, fields, key)
     return wanted

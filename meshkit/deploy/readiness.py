@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 import re
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy.rendered_objects import get_title
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError
+from meshkit.events import Note
 from meshkit.fleet.cluster import PlainCluster
 from meshkit.fleet.pod_problems import PodRules
 from meshkit.fleet.pods import PodWatcher, get_unready_reason
@@ -47,37 +48,46 @@ def is_watched(mark: str | None) -> bool:
     return not (mark or "").endswith(UNWATCHED)
 
 
-def find_unready(kube: Kube, namespace: str, objects: Iterable[Manifest]) -> str:
+def find_unready(kube: Kube, namespace: str, objects: Iterable[Manifest], *, skip_paused: bool = False) -> str:
     """Return why the first workload is not ready, or an empty string."""
-    for each in _get_workloads(objects):
-        ref = kube.locate(each, namespace)
-        if reason := _get_reason(kube.get(ref) if ref else None):
+    for each, live in _read_workloads(kube, namespace, objects):
+        if not (skip_paused and _is_paused(live)) and (reason := _get_reason(live)):
             return f"{get_title(each)}: {reason}"
     return ""
 
 
 def wait_until_ready(session: Session[PlainCluster], cluster: PlainCluster, objects: Sequence[Manifest]) -> None:
-    """Wait until all pods are up to date and ready."""
+    """Wait until all pods are ready, and as up to date as their strategy allows. Report the pods that stay old.
+
+    Like Helm, don't wait for paused Deployments (helm#6549).
+    """
     kube = session.kube[cluster.name]
     ready_at = math.inf
-    unprobed = [get_title(each) for each in _get_workloads(objects) if not _has_probe(each)]
+    notes = list[str]()
 
     def pending() -> str:
         nonlocal ready_at
-        reason = find_unready(kube, cluster.namespace, objects)
+        notes.clear()
+        unprobed = []
+        for each, live in _read_workloads(kube, cluster.namespace, objects):
+            if not _is_paused(live):
+                if reason := _get_reason(live):
+                    ready_at = math.inf
+                    _delete_all_stuck_pods(kube, cluster.namespace, objects)
+                    return f"{get_title(each)}: {reason}"
+                if not _has_probe(each):
+                    unprobed.append(get_title(each))
+            if live and (note := _describe_held_update(live)):
+                notes.append(f"{get_title(each)} {note}")
         now = session.clock.monotonic()
-        ready_at = math.inf if reason else min(ready_at, now)
-        if reason:
-            for each in _get_workloads(objects):
-                if each["kind"] == "StatefulSet":
-                    _delete_stuck_pods(
-                        kube, each["metadata"].get("namespace") or cluster.namespace, each["metadata"]["name"]
-                    )
-        elif unprobed and now < ready_at + SETTLE_S:
+        ready_at = min(ready_at, now)
+        if unprobed and now < ready_at + SETTLE_S:
             return f"{unprobed[0]}: no readiness probe, so its pods must run for {SETTLE_S:g} s"
-        return reason
+        return ""
 
-    wait(session, cluster, pending, _get_workloads(objects))
+    wait(session, cluster, pending, [each for each in _get_workloads(objects) if not _is_paused(each)])
+    for text in notes:
+        session.observe(Note(text, cluster.name))
 
 
 def wait(
@@ -127,9 +137,46 @@ def _get_selector(workload: Manifest) -> str:
     return ",".join(parts)
 
 
+def _read_workloads(
+    kube: Kube, namespace: str, objects: Iterable[Manifest]
+) -> Iterator[tuple[Manifest, Manifest | None]]:
+    """Yield each workload of a release with its live object."""
+    for each in _get_workloads(objects):
+        ref = kube.locate(each, namespace)
+        yield each, kube.get(ref) if ref else None
+
+
+def _is_paused(workload: Manifest | None) -> bool:
+    return bool(workload and get_value(workload, "spec.paused"))
+
+
 def _get_reason(live: Manifest | None) -> str:
     if live is None:
         return "not created yet"
+    spec, status = _get_counts(live)
+    is_manual = _is_paused(live) or get_value(spec, "updateStrategy.type") == "OnDelete"
+    left_alone = spec["replicas"] if is_manual else get_value(spec, "updateStrategy.rollingUpdate.partition") or 0
+    status["updatedReplicas"] = status.get("updatedReplicas", 0) + left_alone
+    if _is_paused(live):
+        status["replicas"] = spec["replicas"]  # a pause during a rolling update keeps the additional pods
+    return get_unready_reason(live | {"spec": spec, "status": status}, "pod")
+
+
+def _describe_held_update(live: Manifest) -> str:
+    """Return why Kubernetes doesn't update all pods of a workload, or an empty string."""
+    if _is_paused(live):
+        return "is paused, so Kubernetes doesn't update its pods, and meshkit doesn't wait for them"
+    spec, status = _get_counts(live)
+    updated = status.get("updatedReplicas", 0)
+    if updated >= spec["replicas"]:
+        return ""
+    partition = get_value(spec, "updateStrategy.rollingUpdate.partition")
+    setting = f"partition {partition}" if partition else "the update strategy OnDelete"
+    return f"has {setting}, so only {updated} of {spec['replicas']} pods are updated"
+
+
+def _get_counts(live: Manifest) -> tuple[Manifest, Manifest]:
+    """Return copies of a workload's spec and status, with a Deployment's names for the numbers of pods."""
     spec = dict(live["spec"])
     status = dict(live.get("status") or {})
     if live["kind"] == "DaemonSet":
@@ -138,12 +185,13 @@ def _get_reason(live: Manifest | None) -> str:
             "readyReplicas": status.get("numberReady", 0),
             "updatedReplicas": status.get("updatedNumberScheduled", 0),
         }
-    if spec.get("paused") and status.get("updatedReplicas", 0) < spec["replicas"]:
-        return "paused, so its pods are not updated"
-    is_manual = get_value(spec, "updateStrategy.type") == "OnDelete"
-    left_alone = spec["replicas"] if is_manual else get_value(spec, "updateStrategy.rollingUpdate.partition") or 0
-    status["updatedReplicas"] = status.get("updatedReplicas", 0) + left_alone
-    return get_unready_reason(live | {"spec": spec, "status": status}, "pod")
+    return spec, status
+
+
+def _delete_all_stuck_pods(kube: Kube, namespace: str, objects: Iterable[Manifest]) -> None:
+    for each in _get_workloads(objects):
+        if each["kind"] == "StatefulSet":
+            _delete_stuck_pods(kube, each["metadata"].get("namespace") or namespace, each["metadata"]["name"])
 
 
 def _delete_stuck_pods(kube: Kube, namespace: str, name: str) -> None:

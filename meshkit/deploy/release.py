@@ -14,6 +14,8 @@ from meshkit.deploy.strategy import Strategy
 RELEASE_NAME = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"
 """Helm's rule, from ValidateReleaseName in its package chartutil."""
 
+MAX_RELEASE_NAME_LENGTH = 53
+
 Wait = Literal["pods", "helm", "none"]
 
 
@@ -85,8 +87,8 @@ class Release(SchemaModel):
     expected: ClassVar[str] = "a mapping with name and chart"
     name: str = Field(
         pattern=RELEASE_NAME,
-        max_length=53,
-        description="a name of at most 53 lowercase letters, digits, dashes and dots",
+        max_length=MAX_RELEASE_NAME_LENGTH,
+        description=f"a name of at most {MAX_RELEASE_NAME_LENGTH} lowercase letters, digits, dashes and dots",
     )
     namespace: Label = ""
     chart: Annotated[Text, AfterValidator(_check_url)] = Field(description="the path, name or URL of a chart")

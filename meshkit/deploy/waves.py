@@ -132,7 +132,8 @@ class Waves:
                 return False
             is_applied = site.summaries[site.deployed].is_applied
             objects = site.read_applied().objects
-            return is_applied and not readiness.find_unready(session.kube[cluster.name], cluster.namespace, objects)
+            kube = session.kube[cluster.name]
+            return is_applied and not readiness.find_unready(kube, cluster.namespace, objects, skip_paused=True)
 
         found = session.each(is_ready, map(session.get_cluster, self.transitions))
         return {name for name in found if found[name]}

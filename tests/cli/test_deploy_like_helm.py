@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from fakes.deployer import create_objects
 from fakes.releases import FakeReleases
 from meshkit import Fleet
 from meshkit.backends.base.kube import Ref
@@ -136,3 +137,51 @@ def test_render_suggests_both_files_for_empty_one(fleet):
     said = fleet.run("render -f app.yaml --as flux", 2)
     assert "for an app.yaml" in said
     assert "For a mesh.yaml" in said
+
+
+def test_paused_deployment_gets_note_instead_of_wait(fleet, meshkit):
+    fleet.run(DEPLOY)
+    result = meshkit(*f"{DEPLOY} --set image.tag=missing,paused=true".split())
+    assert result.code == 0, result.err
+    assert "deployment/backend is paused, so Kubernetes doesn't update its pods" in result.err
+    assert "0 of 1 pods ready" in fleet.run("deploy status", 1)
+
+
+def test_paused_deployment_does_not_end_wait_for_others(fleet):
+    (_, paused) = create_objects("paused", {"paused": True})
+    assert "can't pull image nginx:missing" in fleet.deploy("missing", "--context aks", 1, values={"more": [paused]})
+    fleet.deploy("1", "--context aks", values={"more": [paused]})
+    assert fleet.read_tags() == "1 - -"
+
+
+@pytest.mark.parametrize("name", ["shop.example", "1.2", "a.v1", "a." + "b" * 51])
+def test_all_commands_accept_names_that_helm_accepts(fleet, name):
+    for tag in (1, 2):
+        values = f"fullnameOverride=backend,image.tag={tag}"
+        fleet.run(f"deploy backend --name {name} -n shop --context aks --yes --set {values}")
+    for command in ("status", "history"):
+        assert {each["name"] for each in json.loads(fleet.run(f"deploy {command} {name} -ojson"))} == {name}
+    fleet.run(f"deploy rollback {name} --yes")
+    assert fleet.read_tags() == "1 - -"
+    fleet.world.clusters["aks"].remove(Ref("Service", "backend", "shop"))
+    fleet.run(f"deploy --heal --name {name} --yes")
+    assert fleet.read_states() == ["up to date"]
+    fleet.run(f"deploy delete {name} --yes")
+    assert fleet.read_tags() == "- - -"
+
+
+@pytest.mark.parametrize("name", ["shop..example", "shop.", "shop.-a", "Shop", "a,b=c", "a" * 54])
+def test_status_refuses_names_that_helm_refuses(fleet, name):
+    assert "is not the name of a release" in fleet.run(f"deploy status {name}", 2)
+
+
+def test_status_refuses_dot_in_namespace(fleet):
+    assert "is not the name of a namespace" in fleet.run("deploy status -n shop.example", 2)
+
+
+def test_allocated_node_port_is_no_drift(fleet):
+    ports = [{"name": each.lower(), "port": 53, "protocol": each} for each in ("TCP", "UDP")]
+    fleet.deploy("1", "--context aks", values={"ports": [ports[0], ports[1] | {"nodePort": 0}]})
+    allocated = [each | {"nodePort": 30053} for each in ports]
+    fleet.world.clusters["aks"].patch(Ref("Service", "backend", "shop"), {"spec": {"ports": allocated}})
+    assert fleet.read_states() == ["up to date"]

@@ -28,6 +28,7 @@ def create_objects(name, values):
     """Return the chart's objects. The value ``fail`` fails the rendering, and ``ports`` replaces the Service's.
 
     ``service`` has more fields for its spec, ``fullnameOverride`` replaces the names, and ``more`` lists other objects.
+    ``paused`` pauses the Deployment.
     """
     if "fail" in values:
         raise MeshkitError(f"helm: execution error: invalid value {values['fail']}")
@@ -39,6 +40,8 @@ def create_objects(name, values):
         "spec": {"containers": [container]},
     }
     spec = {"replicas": values.get("replicaCount", 1), "selector": {"matchLabels": labels}, "template": pod}
+    if values.get("paused"):
+        spec["paused"] = True
     return [
         {
             "apiVersion": "v1",
