@@ -9,7 +9,7 @@ from dataclasses import replace
 from meshkit.api import exposing
 from meshkit.api.results import Result
 from meshkit.errors import MeshkitError
-from meshkit.events import Note
+from meshkit.events import Note, ignore
 from meshkit.expose import proxy_config, proxy_objects, verification
 from meshkit.federation import lock, node_loss, runner, shared_state
 from meshkit.federation.caller import Caller
@@ -105,12 +105,14 @@ def render(
 ) -> tuple[RenderedDatacenter, ...]:
     """Render all datacenters. If ``make`` is set, create a missing CA and missing Secrets first."""
     with caller.connect(found.federation, found.state, all_of_them=True) as opened:
-        context = defaults.resolve_defaults(opened)
-        rendered = rendering.render_datacenters(context, addresses)
+        unread = dict[str, MeshkitError]()
+        context = defaults.resolve_defaults(opened, on_error=unread.__setitem__)
+        rendered = rendering.render_datacenters(context, addresses, unread)
         if make and any(one.secrets is None for one in rendered):
             with context.state.locked():
                 trust.create_credentials(context)
-            rendered = rendering.render_datacenters(context, addresses)
+            quiet = replace(context, observe=ignore)  # the first rendering has shown the warnings
+            rendered = rendering.render_datacenters(quiet, addresses, unread)
         context, _ = exposing.add_requests(caller, context, found.federation.expose)
     return tuple(_add_proxies(context.federation, one) for one in rendered)
 

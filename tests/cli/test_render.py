@@ -103,3 +103,69 @@ def test_invalid_arguments_write_nothing(
     assert says in result.err
     assert "hint: " in result.err
     assert not (tmp_path / "t").exists()
+
+
+def write_mesh_yaml(folder: Path) -> str:
+    datacenters = {
+        "aks": {"context": "aks", "gatewayAddress": "203.0.113.1"},
+        "eks": {"context": "eks", "gatewayAddress": "203.0.113.2"},
+    }
+    (folder / "mesh.yaml").write_text(json.dumps({"chart": "light", "datacenters": datacenters}))
+    return str(folder / "mesh.yaml")
+
+
+@pytest.mark.parametrize("writes", [False, True])
+def test_unreachable_cluster_gets_one_warning(
+    meshkit: Meshkit, world: FakeFederation, tmp_path: Path, *, writes: bool
+) -> None:
+    world.clusters["eks"].faults.unreachable = True
+    result = meshkit(
+        "render", *LIGHT, *(("--as", "manifests", "--output-dir", str(tmp_path / "mesh")) if writes else ())
+    )
+    assert result.code == 0, result.err
+    (line,) = (each for each in result.err.splitlines() if "unreachable" in each)
+    assert "eks: the cluster is unreachable, so its cloud is unknown: can't connect to the API server" in line
+
+
+def test_cluster_with_unreadable_nodes_gets_warning(meshkit: Meshkit, world: FakeFederation) -> None:
+    world.clusters["eks"].faults.forbid("list", "nodes")
+    result = meshkit("render", *LIGHT)
+    assert result.code == 0, result.err
+    assert "eks: can't inspect the cluster, so its cloud is unknown: user cannot list resource nodes" in result.err
+
+
+def test_internal_gateway_of_unreachable_cluster_names_connection(meshkit: Meshkit, world: FakeFederation) -> None:
+    world.clusters["eks"].faults.unreachable = True
+    result = meshkit("render", *LIGHT, "--internal-gateways")
+    assert (result.code, result.out) == (3, "")
+    assert "eks: can't connect to the API server" in result.err
+    assert "the internal gateway of eks" in result.err
+
+
+def test_addresses_in_file_and_options_give_same_result(
+    meshkit: Meshkit, world: FakeFederation, tmp_path: Path
+) -> None:
+    for cluster in world.clusters.values():
+        cluster.faults.unreachable = True
+    result = meshkit("render", "-f", write_mesh_yaml(tmp_path))
+    assert result.code == 0, result.err
+    assert result.err.count("its cloud is unknown") == 2
+    assert result == meshkit("render", "-f", write_mesh_yaml(tmp_path), *ADDRESSES)
+
+
+def test_unreachable_cluster_without_address_fails(meshkit: Meshkit, world: FakeFederation) -> None:
+    world.clusters["eks"].faults.unreachable = True
+    result = meshkit("render", "aks", "eks", "--chart", "light", *ADDRESSES[:2])
+    assert (result.code, result.out) == (3, "")
+    assert "eks: can't connect to the API server" in result.err
+
+
+def test_unreachable_member_keeps_stored_settings(meshkit: Meshkit, world: FakeFederation, tmp_path: Path) -> None:
+    file = write_mesh_yaml(tmp_path)
+    before = meshkit("render", "-f", file, "--output-dir", str(tmp_path / "mesh"))
+    assert before.code == 0, before.err
+    expected = meshkit("render", "-f", file).out
+    world.clusters["eks"].faults.unreachable = True
+    result = meshkit("render", "-f", file)
+    assert (result.code, result.out) == (0, expected)
+    assert "eks: the cluster is unreachable: can't connect to the API server. The output has the stored" in result.err

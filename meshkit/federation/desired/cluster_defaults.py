@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from meshkit.consul import images
@@ -21,10 +22,11 @@ SERVERS = 3
 GATEWAYS = 2
 
 
-def complete(context: Context, datacenter: Datacenter) -> Datacenter:
+def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, MeshkitError], None]) -> Datacenter:
     """Return the datacenter with its platform, load balancer and numbers of pods.
 
     Keep existing settings, except for a load balancer whose controller the cluster doesn't have.
+    If the cluster can't be read, call ``on_error`` with the datacenter's name and the error.
     """
     stored = get_catalog().load_balancers.get(datacenter.load_balancer)
     needed = stored.feature if stored else ""
@@ -35,7 +37,8 @@ def complete(context: Context, datacenter: Datacenter) -> Datacenter:
         nodes = kube.list("Node", only=NODE_FIELDS)
         features = read_features(kube)
         signs = ClusterAttributes(kube.api_groups(), kube.version(), nodes, kube.server, datacenter.context)
-    except MeshkitError:
+    except MeshkitError as error:
+        on_error(datacenter.name, error)
         return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
     platform = platform_detection.detect_platform(signs)
     balancer = platform_detection.detect_load_balancer(platform, features)

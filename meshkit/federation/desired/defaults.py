@@ -7,6 +7,7 @@ skipped here, because preflight reports the problems of all clusters together.
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Callable
 from dataclasses import replace
 from urllib.parse import urlsplit
 
@@ -21,10 +22,13 @@ from meshkit.model.federation import OFFICIAL_CHART, Datacenter, Federation, hos
 from meshkit.platforms import catalog
 
 
-def resolve_defaults(context: Context) -> Context:
-    """Choose the settings that the user left out. Return the context with the completed federation."""
+def resolve_defaults(context: Context, on_error: Callable[[str, MeshkitError], None] = lambda *_: None) -> Context:
+    """Choose the settings that the user left out. Return the context with the completed federation.
+
+    ``on_error`` gets the name and the error of each datacenter whose cluster can't be read.
+    """
     federation = context.federation
-    placed = context.each(lambda dc: cluster_defaults.complete(context, dc))
+    placed = context.each(lambda dc: cluster_defaults.complete(context, dc, on_error))
     federation = replace(federation, datacenters=tuple(placed[dc.name] for dc in federation.datacenters))
     if not federation.chart:
         federation = replace(federation, chart=_chart(federation))

@@ -11,11 +11,12 @@ from pathlib import Path
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Manifest
-from meshkit.consul import config_entries, gateway, official, resources, values
+from meshkit.consul import config_entries, gateway, internal_gateway, official, resources, values
 from meshkit.consul.config_entries import DEFAULT_DENY
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.consul.values import Values
-from meshkit.errors import UsageError
+from meshkit.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.events import Note
 from meshkit.federation import manifests
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts, releases
@@ -75,17 +76,62 @@ class RenderedDatacenter:
     secrets: tuple[Manifest, ...] | None
 
 
-def render_datacenters(context: Context, given: Mapping[str, str]) -> tuple[RenderedDatacenter, ...]:
-    """Render all datacenters. ``given`` are gateway addresses by datacenter.
+def render_datacenters(
+    context: Context, given: Mapping[str, str], unread: Mapping[str, MeshkitError] | None = None
+) -> tuple[RenderedDatacenter, ...]:
+    """Render all datacenters. ``given`` are gateway addresses by datacenter. Read missing addresses from the clusters.
 
-    Read missing addresses from the clusters.
+    ``unread`` has the errors of the clusters whose platform could not be detected.
     """
-    asked = [dc for dc in context.federation.datacenters if dc.name not in given]
-    services = context.each(lambda dc: releases.get_gateway_service(context, dc), asked)
+    services, unreachable = _read_services(context, given)
     addresses = _find_addresses(context, given, services)
+    _report_unread(context, {**(unread or {}), **unreachable}, services)
     return tuple(
         _render_datacenter(context, dc, addresses, services.get(dc.name)) for dc in context.federation.datacenters
     )
+
+
+def _read_services(
+    context: Context, given: Mapping[str, str]
+) -> tuple[dict[str, Manifest | None], dict[str, MeshkitError]]:
+    """Return the gateways' Services, and the errors of unreachable clusters whose gateway address is configured."""
+    asked = [dc for dc in context.federation.datacenters if dc.name not in given]
+    services, errors = context.try_each(lambda dc: releases.get_gateway_service(context, dc), asked)
+    configured = {dc.name for dc in asked if dc.gateway_address}
+    fatal = {
+        name: error
+        for name, error in errors.items()
+        if not (name in configured and isinstance(error, UnreachableError))
+    }
+    context.raise_errors(fatal, len(asked))
+    return services, errors
+
+
+def _report_unread(
+    context: Context, errors: Mapping[str, MeshkitError], services: Mapping[str, Manifest | None]
+) -> None:
+    """Warn about each cluster that could not be read. Raise its error if its internal gateway could become public."""
+    unread = [dc for dc in context.federation.datacenters if dc.name in errors]
+    fatal = {
+        dc.name: errors[dc.name]
+        for dc in unread
+        if not dc.load_balancer and internal_gateway.find_problem(dc, exists=services.get(dc.name) is not None)
+    }
+    for name, error in fatal.items():
+        error.add_note(f"the annotations of the internal gateway of {name} depend on the cluster's cloud")
+    context.raise_errors(fatal, len(context.clusters))
+    for dc in unread:
+        context.observe(Note(_describe_unread(dc, errors[dc.name]), dc.name))
+
+
+def _describe_unread(datacenter: Datacenter, error: MeshkitError) -> str:
+    problem = "the cluster is unreachable" if isinstance(error, UnreachableError) else "can't inspect the cluster"
+    if datacenter.load_balancer:
+        effect = "The output has the stored settings, and may differ from an existing load balancer"
+        return f"{problem}: {error.text}. {effect}"
+    unknown = "load balancer controller" if datacenter.platform else "cloud"
+    effect = "The output lacks the annotations for its load balancer, and has the defaults for a single node"
+    return f"{problem}, so its {unknown} is unknown: {error.text}. {effect}"
 
 
 def _render_datacenter(
