@@ -6,7 +6,6 @@ import errno
 import os
 import select
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -16,6 +15,7 @@ from typing import Any
 import pytest
 
 from capture.traffic import Wire, hello, record, tls
+from fakes.local_pods import adapt_command
 from linux_only import needs_linux
 from meshkit.capture.live.container import PROGRAM
 from meshkit.capture.packet import Packet
@@ -152,12 +152,11 @@ def test_output_of_other_program_is_rejected(answer: bytes) -> None:
 
 def run_command(stdin: bytes) -> subprocess.CompletedProcess[bytes]:
     """Run the pod's command with this Python and without installed packages."""
-    argv = [sys.executable, *PROGRAM.create_loader_command('{"ports": [8443], "longest_s": 20}')[1:]]
+    argv = adapt_command(PROGRAM.create_loader_command('{"ports": [8443], "longest_s": 20}'))
     return subprocess.run(argv, input=stdin, capture_output=True, timeout=60, check=False)
 
 
 @needs_linux("the program of a pod")
-@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs a Python with memfd_create, as in pods")
 def test_command_needs_only_stdin() -> None:
     # The program gets all of its code on stdin. It may end with an error because capturing needs CAP_NET_RAW.
     done = run_command(PROGRAM.archive + wire.STOP)

@@ -11,6 +11,20 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.pods.program import LOADER
+
+MEMFD_SUBSTITUTE = """\
+import os, tempfile
+memory = tempfile.TemporaryFile()
+os.memfd_create = lambda name: memory.fileno()
+"""
+"""Code for a Python without memfd_create, such as conda-forge's. The images of pods have that function."""
+
+
+def adapt_command(command: Sequence[str]) -> list[str]:
+    """Return a pod's command for the Python that runs the tests."""
+    loader = LOADER if hasattr(os, "memfd_create") else MEMFD_SUBSTITUTE + LOADER
+    return [{"python3": sys.executable, LOADER: loader}.get(word, word) for word in command]
 
 
 class LocalExecution:
@@ -49,7 +63,7 @@ class LocalPods:
         """Start a process. Afterwards, close its stdin as the API server does, and wait until it ends by itself."""
         if container == "distroless":
             raise MeshkitError("executable file not found")
-        words = [sys.executable if word == "python3" else word for word in (*self._prefix, *command)]
+        words = adapt_command([*self._prefix, *command])
         with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
             self.processes.append(process)
             yield LocalExecution(process)

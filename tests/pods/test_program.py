@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import io
 import json
-import os
 import socket
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from dataclasses import replace
 
 import pytest
 
+from fakes.local_pods import adapt_command
 from linux_only import needs_linux
 from meshkit.capture.live import container
 from meshkit.errors import MeshkitError
@@ -67,14 +67,13 @@ def test_missing_package_is_named():
 
 
 @needs_linux("the program of a pod")
-@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs a Python with memfd_create, as in pods")
 def test_loader_passes_arguments_and_rest_of_stdin():
     program = namespaces.PROGRAM
     with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (listening, closed)]
         stdin = program.archive + json.dumps(addresses).encode() + b"\n"
-        done = run_python(*program.create_loader_command("open")[1:], input=stdin)
+        done = run_python(*adapt_command(program.create_loader_command("open"))[1:], input=stdin)
     assert json.loads(done.stdout) == {addresses[0]: "open", addresses[1]: "Connection refused"}
 
 

@@ -21,7 +21,7 @@ from meshkit.probes.bandwidth.proxies import Container, Proxy
 from meshkit.probes.bandwidth.results import MESH
 from meshkit.probes.bandwidth.settings import Settings
 
-pytestmark = needs_linux("TCP_INFO and memfd_create")
+pytestmark = needs_linux("TCP_INFO and /proc")
 
 HOST = "127.0.0.1"
 SETTINGS = Settings((("aks", "eks"),), (1, 4), test_s=30, max_bytes=6_000_000)
