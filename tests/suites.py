@@ -18,6 +18,9 @@ LAB = "lab"
 UNITS = "units"
 """The area that repeats the unit tests of the default suite with more input."""
 
+LOWEST = "lowest"
+"""The area that repeats some tests of the default suite with the lowest allowed versions of the dependencies."""
+
 OFFICIAL = "official"
 """The suite of scripts/test-official."""
 
@@ -34,7 +37,8 @@ def find_suite(test_id: str, marks: Collection[str]) -> str | None:
         return DEFAULT
     if test_id.startswith(LAB_ENTRIES):
         return LAB
-    matches = {entry: name for name, entries in AREAS.items() for entry in entries if test_id.startswith(entry)}
+    areas = {name: entries for name, entries in AREAS.items() if name != LOWEST}
+    matches = {entry: name for name, entries in areas.items() for entry in entries if test_id.startswith(entry)}
     return matches[max(matches, key=len)] if matches else None
 
 
@@ -64,6 +68,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             suite = UNITS
         if suite != DEFAULT:
             item.add_marker(pytest.mark.timeout(LONG_TIMEOUT_S))
+        elif config.option.suite == LOWEST and item.nodeid.startswith(tuple(AREAS[LOWEST])):
+            suite = LOWEST
         suites[item] = suite
     if config.option.suite is None:
         return

@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[1]
 TABLE = """
 lab.journey = ["integration/a/test_a.py::test_journey"]
 areas.units.tests = ["tests/"]
+areas.lowest.tests = ["integration/a/test_a.py"]
 areas.wide.tests = ["integration/a/"]
 areas.narrow.tests = ["integration/a/test_a.py::test_long"]
 """
@@ -56,6 +57,10 @@ def run_pytest(project, *arguments):
 )
 def test_each_test_runs_in_one_suite(project, suite, test):
     assert re.findall(r"::test_(\w+) PASSED", run_pytest(project, "--suite", suite).stdout) == [test]
+
+
+def test_lowest_area_repeats_only_tests_of_default_suite(project):
+    assert re.findall(r"::test_(\w+) PASSED", run_pytest(project, "--suite", "lowest").stdout) == ["quick"]
 
 
 def test_test_without_command_fails_default_suite(project):

@@ -15,6 +15,7 @@ jobs:
         arguments:
           - --lab
           - --area units
+          - --area lowest
           - --area federate
           - --area operations
           - --area expose
