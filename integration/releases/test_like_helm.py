@@ -262,7 +262,11 @@ def test_held_update_succeeds_with_note(twins, kind, spec, note):
     twins.write({"pods": create_workload(kind, **({} if kind == "Deployment" else spec))})
     twins.deploy()
     twins.write({"pods": create_workload(kind, "sleep 7200", **spec)})
-    twins.upgrade(twins.theirs)
+    if kind == "DaemonSet" and twins.run_helm(twins.theirs, "version", "--short").stdout.startswith("v4"):
+        # Unlike Helm 3 and meshkit, Helm 4 waits for this update until its timeout.
+        assert "Updated: 0/" in twins.upgrade(twins.theirs, "--timeout=10s", check=False).stderr
+    else:
+        twins.upgrade(twins.theirs)
     assert note in twins.meshkit().stderr
     assert twins.read_objects(twins.ours, "app") == twins.read_objects(twins.theirs, "app")
     assert read_status(twins) == ("up to date", [])
