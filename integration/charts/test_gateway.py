@@ -14,12 +14,15 @@ from dataclasses import dataclass
 
 import local_envoy
 import pytest
+from datapath import sockets
 
 from charts import rendering
 from linux_only import require_programs
+from meshkit.config.helm_values import merge
 from meshkit.consul import envoy, gateway_refusals
 from meshkit.consul.config_entries import GATEWAY_LIMITS
 from meshkit.federation.install import load_balancer
+from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
 
 WEB, REMOTE = "web.default.aks.internal.td.consul", "eks.internal.td.consul"
@@ -73,11 +76,12 @@ class Gateway:
 
 
 @contextmanager
-def start(folder, memory_bytes=4 << 30):
+def start(folder, memory_bytes=4 << 30, image=images.ENVOY, program=None):
     def locate(port):
         return {"address": {"socket_address": {"address": "127.0.0.1", "port_value": port}}}
 
-    manifests = rendering.render("consul", rendering.meshkit_values("consul"))
+    values = merge(rendering.meshkit_values("consul"), {"global": {"imageEnvoy": image}})
+    manifests = rendering.render("consul", values)
     pod = rendering.find(manifests, "Deployment", "consul-mesh-gateway")["spec"]["template"]["spec"]
     with socket.create_server(("127.0.0.1", 0)) as upstream:
         upstream.settimeout(30)
@@ -90,14 +94,26 @@ def start(folder, memory_bytes=4 << 30):
             for name in set(ROUTES.values())
         ]
         bootstrap = {"admin": locate(gateway.admin), "static_resources": {"clusters": clusters}}
-        with local_envoy.run(folder, bootstrap, "--config-yaml", overlay):
+        with local_envoy.run(folder, bootstrap, "--config-yaml", overlay, program=program):
             yield gateway
 
 
-@pytest.fixture
-def gateway(tmp_path):
-    with start(tmp_path) as started:
+@pytest.fixture(params=["default Envoy", "newer Envoy"])
+def gateway(tmp_path, request):
+    """Yield a gateway. The Envoy of the proxies stands in for the one that newer versions of Consul get."""
+    is_newer = request.param == "newer Envoy"
+    options = {"image": images.PROXY_ENVOY, "program": toolchain.proxy_envoy()} if is_newer else {}
+    with start(tmp_path, **options) as started:
         yield started
+    assert "envoy bug" not in (tmp_path / "envoy.log").read_text()
+
+
+def test_data_before_reset_of_upstream_arrives(gateway):
+    with gateway.connect(WEB) as client, gateway.upstream.accept()[0] as server:
+        server.recv(1)
+        server.sendall(b"last words")
+        sockets.reset(server)
+        assert sockets.receive(client) == sockets.describe(b"last words")
 
 
 def test_sni_selects_cluster_of_consul(gateway):

@@ -128,3 +128,16 @@ istio.io/dataplane-mode: none
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* Runtime settings that keep Envoy from passing a reset on, which would drop the data that came before it. Older
+versions don't pass resets on, and log an error for these settings. */}}
+{{- define "consul.resetGuards" -}}
+{{- $name := .Values.global.imageEnvoy | splitList "@" | first | splitList "/" | last -}}
+{{- $version := regexFind "[1-9][0-9]*[.][1-9][0-9]*" $name | default "0.0" -}}
+{{- if semverCompare ">=1.38" $version }}
+envoy.reloadable_features.propagate_upstream_rst_through_tunneled_tcp_proxy: false
+{{- end }}
+{{- if semverCompare ">=1.40" $version }}
+envoy.reloadable_features.propagate_downstream_rst_to_upstream: false
+{{- end }}
+{{- end }}

@@ -102,6 +102,10 @@ load_assignment:
 {{- $_ := set $static "listeners" (append $static.listeners $listener) -}}
 {{- $_ := set $static "clusters" (list (include "consul.metricsCluster" 19000 | fromYaml)) -}}
 {{- end -}}
+{{- with include "consul.resetGuards" . | fromYaml -}}
+{{- $runtime := $config.layered_runtime -}}
+{{- $_ := set $runtime "layers" (prepend $runtime.layers (dict "name" "resets" "static_layer" .)) -}}
+{{- end -}}
 {{- toYaml $config -}}
 {{- end }}
 
