@@ -13,6 +13,7 @@ from typing import Any
 
 from meshkit.consul.config_entries import (
     ANY,
+    GATEWAY_LIMITS,
     INTENTIONS,
     PROXY_DEFAULTS,
     RESOLVER,
@@ -20,6 +21,7 @@ from meshkit.consul.config_entries import (
     Entry,
     writable,
 )
+from meshkit.kubernetes import get_value
 
 API_VERSION = "consul.hashicorp.com/v1alpha1"
 GROUP = "consul.hashicorp.com"
@@ -60,9 +62,9 @@ _BY_NAME = frozenset({"failover", "subsets"})
 _COMPARED = {
     PROXY_DEFAULTS: ("MeshGateway", "EnvoyExtensions"),
     RESOLVER: ("Failover",),
-    SERVICE_DEFAULTS: ("Protocol",),
+    SERVICE_DEFAULTS: ("Protocol", *(f"UpstreamConfig.Defaults.Limits.{name}" for name in GATEWAY_LIMITS)),
 }
-"""The keys that meshkit writes. Other keys are not compared, because Consul changes the format of their values."""
+"""The paths that meshkit writes. Other keys are not compared, because Consul changes the format of their values."""
 
 
 def create_name(destination: str) -> str:
@@ -133,7 +135,7 @@ def is_applied(wanted: Entry, held: Entry) -> bool:
         return is_equivalent(wanted, held)
     one = normalize(wanted)
     other = normalize(held)
-    return all(one.get(key) == other.get(key) for key in keys)
+    return all(get_value(one, key) == get_value(other, key) for key in keys)
 
 
 def create_patch(before: Resource, after: Resource) -> Resource:

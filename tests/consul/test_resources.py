@@ -124,3 +124,11 @@ def test_create_name_is_unique_and_valid() -> None:
         assert len(name) <= 253
         assert name not in NAMES
     assert made[:2] == ["meshkit.any", "meshkit-api"]
+
+
+def test_entry_with_old_gateway_limits_is_not_applied() -> None:
+    wanted = config_entries.with_gateway_limits(None)
+    old = wanted | {"UpstreamConfig": {"Defaults": {"Limits": config_entries.GATEWAY_LIMITS | {"MaxConnections": 5}}}}
+    assert not resources.is_applied(wanted, old)
+    assert not resources.is_applied(wanted, wanted | {"UpstreamConfig": None})
+    assert resources.is_applied(wanted, wanted | {"TransparentProxy": {}, "ModifyIndex": 7})
