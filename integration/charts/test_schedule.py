@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from charts.rendering import find, get_error, meshkit_values, render, schedule_values, with_value
+from charts.rendering import find, get_error, helm, meshkit_values, render, schedule_values, with_value
 from meshkit.files import formats
 from meshkit.probes import probe
 from meshkit.probes.agent import config
@@ -132,3 +132,11 @@ def test_echo_works_without_agent() -> None:
     assert [c["name"] for c in pod["containers"]] == ["echo", "sidecar"]
     assert "sysctls" not in pod["securityContext"]
     assert "/recent" not in json.dumps(manifests)
+
+
+@pytest.mark.parametrize(("api", "has_affinity"), [("eks.amazonaws.com/v1", True), ("auto.gke.io/v1", False)])
+def test_node_agents_have_no_node_affinity_on_gke(api: str, has_affinity: bool) -> None:  # noqa: FBT001 - a column
+    values = schedule_values("aks")
+    done = helm("template", CHART, with_value(values, "nodes.probes", values["probes"]), "--api-versions", api)
+    assert "kind: DaemonSet" in done.stdout, done.stderr
+    assert ("nodeAffinity" in done.stdout) is has_affinity

@@ -36,6 +36,8 @@ spec:
       terminationGracePeriodSeconds: 0
       tolerations: [{operator: Exists}]
       nodeSelector: {kubernetes.io/os: linux}
+      {{- /* GKE has no virtual nodes, and Autopilot refuses these keys. Helm can drop "-gke" from the server's version. */}}
+      {{- if not (contains "auto.gke.io/" (toJson .Capabilities.APIVersions)) }}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -43,6 +45,7 @@ spec:
               - matchExpressions:
                   - {key: type, operator: NotIn, values: [virtual-kubelet]}
                   - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
+      {{- end }}
       containers:
         - name: agent
           {{- include "nodes.container" . | nindent 10 }}
