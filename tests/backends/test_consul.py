@@ -140,6 +140,12 @@ def test_snapshot_is_returned_or_raises(tmp_path: Path) -> None:
         consul.snapshot()
 
 
+def test_snapshot_above_limit_names_setting(tmp_path: Path) -> None:
+    with serving(tmp_path, {"/v1/snapshot": (413, "")}) as consul, pytest.raises(MeshkitError, match="large") as raised:
+        consul.restore_snapshot(b"\xff")
+    assert "limits.http_max_request_body_size" in raised.value.hint
+
+
 def test_policy_rules_reads_only_requested_policies(tmp_path: Path) -> None:
     policies = '[{"ID": "1", "Name": "ours"}, {"ID": "2", "Name": "theirs"}]'
     rules = '{"ID": "1", "Name": "ours", "Rules": "acl = \\"read\\"\\n"}'

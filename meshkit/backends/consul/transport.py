@@ -13,6 +13,7 @@ from consul import base as consul_base
 
 from meshkit.backends.consul.errors import convert_errors
 from meshkit.backends.tls import verify_like_go
+from meshkit.errors import MeshkitError
 from meshkit.files import spool
 
 TIMEOUT_S = (5.0, 10.0)
@@ -74,6 +75,13 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
                 preload_content=False,
             )
             with response:
+                if response.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+                    raise MeshkitError(
+                        f"Consul refused the snapshot of {len(content):,} bytes as too large",
+                        hint="raise limits.http_max_request_body_size in values.server.extraConfig of mesh.yaml, run "
+                        "meshkit federate -f mesh.yaml, then run this command again",
+                        scope=self._datacenter,
+                    )
                 _check_status(response)
                 return spool.collect(response.stream(spool.CHUNK_BYTES))
 
