@@ -21,6 +21,7 @@ from fakes import evidence
 from meshkit.cli.app import app
 from meshkit.config import duration
 from meshkit.config.schema_base import SchemaModel
+from meshkit.consul import images, official, versions
 from meshkit.consul.capabilities import CAPABILITIES
 from meshkit.errors import PAGES as ERRORS
 from meshkit.federation.mesh_yaml import schema
@@ -104,6 +105,33 @@ def _render_capabilities(_: str) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _render_consul_series(_: str) -> str:
+    lines = ["| Consul | Newest patch | Support ends | Direct upgrade from | Envoy |", "|---|---|---|---|---|"]
+    for name, series in versions.CONSUL.items():
+        end = series.support_ends or "With the next series"
+        start = "" if series.upgrades_from == name else f"{series.upgrades_from} or later"
+        lines.append(f"| {name} | {series.latest} | {end} | {start} | {versions.ENVOY[series.envoy].latest} |")
+    return "\n".join(lines) + "\n"
+
+
+def _render_chart_series(_: str) -> str:
+    lines = ["| Chart | Consul | Kubernetes |", "|---|---|---|"]
+    for name, (oldest, newest) in versions.CHART_KUBERNETES.items():
+        chart = [each for each in official.VERSIONS if each.startswith(f"{name}.")][-1]
+        lines.append(f"| {chart} | {official.consul_version(chart)} | {oldest} to {newest} |")
+    accepted = f"meshkit accepts the versions {official.format_versions()}, and later patch releases."
+    return "\n".join([accepted, "", *lines]) + "\n"
+
+
+def _render_envoy_series(_: str) -> str:
+    lines = ["| Envoy | Newest patch | Support ends |", "|---|---|---|"]
+    lines += [f"| {name} | {series.latest} | {series.support_ends} |" for name, series in versions.ENVOY.items()]
+    lines += ["", "| Vulnerability | Effect | Fixed in |", "|---|---|---|"]
+    for each in versions.ENVOY_VULNERABILITIES:
+        lines.append(f"| {each.id} | {_capitalize(each.effect)} | {', '.join(each.fixed_in)} |")
+    return "\n".join([f"The proxies of exposures get `{images.PROXY_ENVOY}`.", "", *lines]) + "\n"
+
+
 def _render_errors(_: str) -> str:
     lines = ["| Code | Meaning | Fix |", "|---|---|---|"]
     lines += [f"| `{code}` | {_capitalize(meaning)} | {_render_fix(fix)} |" for code, (meaning, fix) in ERRORS.items()]
@@ -153,6 +181,9 @@ GENERATORS: Mapping[str, Callable[[str], str]] = {
     "causes": _render_causes,
     "errors": _render_errors,
     "consul-versions": _render_capabilities,
+    "consul-series": _render_consul_series,
+    "chart-series": _render_chart_series,
+    "envoy-series": _render_envoy_series,
     "mesh-yaml-example": lambda _: f"```yaml\n{template(['aks', 'eks'])}```\n",
     "mesh-yaml": lambda old: _render_keys(schema.FederationSchema, old),
     "mesh-yaml-datacenter": lambda old: _render_keys(

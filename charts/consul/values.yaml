@@ -7,7 +7,7 @@ global:
   datacenter: dc1
   image: docker.io/hashicorp/consul:1.22.7
   # Envoy for the mesh gateway (here only; the official chart has imageConsulDataplane).
-  imageEnvoy: docker.io/envoyproxy/envoy:v1.36.4
+  imageEnvoy: docker.io/envoyproxy/envoy:v1.36.13
   imagePullPolicy: IfNotPresent
   # For registries that require credentials: [{name: SECRET}]
   imagePullSecrets: []

@@ -3,6 +3,6 @@ name: mesh-probe
 description: Echo service with a sidecar and an agent that probes the mesh between datacenters
 type: application
 version: 0.3.0
-appVersion: "1.36.4"
+appVersion: "1.36.13"
 kubeVersion: ">=1.25.0-0"
 keywords: [consul, service-mesh, probe]

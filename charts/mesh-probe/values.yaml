@@ -5,7 +5,7 @@ service: mesh-probe
 datacenter: dc1
 # Prefix of the Consul chart's objects in the same namespace.
 consulName: consul
-image: docker.io/envoyproxy/envoy:v1.36.4
+image: docker.io/envoyproxy/envoy:v1.36.13
 imageConsul: docker.io/hashicorp/consul:1.22.7
 # Image for the agent, which needs only Python 3.11 or later.
 imagePython: docker.io/library/python:3.13-slim

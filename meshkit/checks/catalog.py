@@ -1,6 +1,6 @@
 """List the checks of Consul and its clusters. ``health.catalog`` adds those that need more than their state."""
 
-from meshkit.checks import clusters, failover, gateways, nodes, servers, settings, trust, wan
+from meshkit.checks import clusters, envoys, failover, gateways, nodes, servers, settings, trust, wan
 from meshkit.checks.check import Check
 from meshkit.model.federation import FederationState
 
@@ -16,6 +16,7 @@ FEDERATION_CHECKS: tuple[Check[FederationState], ...] = (
     *settings.CHECKS,
     *failover.CHECKS,
     gateways.LIMITS,
+    *envoys.CHECKS,
 )
 
 CONVERGENCE = tuple(

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
-from meshkit.consul import official, upgrades
-from meshkit.model.federation import FederationState
+from meshkit.consul import upgrades, versions
+from meshkit.model.federation import DatacenterState, FederationState
 from meshkit.platforms.catalog import get_platform
 
 READ_LOGS = "read the server logs: {kubectl} logs -l component=server --prefix --tail 50"
@@ -31,12 +31,32 @@ def _find_no_leader(state: FederationState) -> Iterator[Violation]:
             yield Violation(dc.name, f"{dc.name}: the Consul servers have no leader")
 
 
+def has_fixed_consul(dc: DatacenterState) -> bool:
+    """Return whether a datacenter's nodes have only one version of Consul, so that an upgrade is impossible."""
+    platform = get_platform(dc.platform)
+    return bool(platform and platform.fixed_consul)
+
+
+def find_next_version(state: FederationState) -> str:
+    """Return the version to which the datacenter with the oldest Consul can be upgraded, or an empty string."""
+    running = [dc.consul_version for dc in state.datacenters if dc.consul_version]
+    return upgrades.find_next_version(min(running, key=versions.parse, default=""))
+
+
+def format_upgrade(version: str) -> str:
+    """Return the hint for an upgrade to a version, which may be only the first step to the newest series."""
+    series = upgrades.get_series(version)
+    newest = upgrades.SERIES[-1]
+    steps = series if series == newest else f"{series}, and later to {newest}"
+    return f"upgrade Consul to {steps}: meshkit upgrade --consul-version {version}"
+
+
 def _find_unsupported(state: FederationState) -> Iterator[Violation]:
     for dc in state.datacenters:
-        platform = get_platform(dc.platform)
         why = upgrades.explain_end_of_support(dc.consul_version, state.seen_at.date())
-        if why and not (platform and platform.fixed_consul):
-            yield Violation(dc.name, f"{dc.name}: {why}")
+        if why and not has_fixed_consul(dc):
+            version = find_next_version(state)
+            yield Violation(dc.name, f"{dc.name}: {why}", hint=format_upgrade(version) if version else "")
 
 
 CHECKS = (
@@ -69,7 +89,7 @@ CHECKS = (
         "consul_unsupported",
         "servers",
         "HashiCorp still supports the Consul version of each datacenter outside the lab",
-        f"upgrade Consul: meshkit upgrade --consul-version {official.consul_version(official.VERSIONS[-1])}",
+        format_upgrade(upgrades.find_next_version(versions.DEFAULTS.consul)),
         _find_unsupported,
         on_failure="warn",
     ),

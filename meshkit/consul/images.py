@@ -9,13 +9,18 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.consul import official
+from meshkit.consul import envoy_versions, official, versions
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pods.images import PYTHON
 
-# The images of meshkit's charts.
-CONSUL = "hashicorp/consul:1.22.7"
-ENVOY = "envoyproxy/envoy:v1.36.4"
+_ENVOY = "envoyproxy/envoy"
+
+CONSUL = f"hashicorp/consul:{versions.DEFAULTS.consul}"
+ENVOY = f"{_ENVOY}:v{envoy_versions.choose_for_consul(versions.DEFAULTS.consul)}"
+"""The default images of meshkit's charts. Gateways and sidecars of a newer Consul get a newer Envoy."""
+
+PROXY_ENVOY = f"{_ENVOY}:v{envoy_versions.FOR_PROXIES}"
+"""The image for the proxies of exposures."""
 
 DEFAULT = "docker.io"
 Values = dict[str, Any]
@@ -27,9 +32,13 @@ TAG = re.compile(r"(?P<prefix>v?)(?:latest|\d+(?:\.\d+)*(?:-(?:alpha|beta|rc)\.?
 """A tag such as 1.22.7-ent-ubi. A pre-release such as -rc1 is part of the version, and the rest names a variant."""
 
 
-def get_light_images(registry: str) -> Values:
-    """Return the light chart's values for images from a mirror."""
-    return {"global": {"image": f"{registry}/{CONSUL}", "imageEnvoy": f"{registry}/{ENVOY}"}} if registry else {}
+def get_light_images(federation: Federation, datacenter: Datacenter) -> Values:
+    """Return the light chart's values for images from a mirror, and for an Envoy that differs from the default."""
+    registry = federation.image_registry
+    envoy = get_envoy_image(federation, datacenter)
+    if registry:
+        return {"global": {"image": f"{registry}/{CONSUL}", "imageEnvoy": f"{registry}/{envoy}"}}
+    return {} if envoy == ENVOY else {"global": {"imageEnvoy": f"{DEFAULT}/{envoy}"}}
 
 
 def get_official_images(federation: Federation, datacenter: Datacenter) -> Values:
@@ -62,12 +71,33 @@ def get_probe_images(federation: Federation, datacenter: Datacenter) -> Values:
     """Return the probe chart's values for images. With the official chart, use the datacenter's Consul version."""
     registry = federation.image_registry or DEFAULT
     consul = get_server_image(federation, datacenter) if federation.official else CONSUL
-    own = {
-        "image": f"{registry}/{ENVOY}",
-        "imageConsul": f"{registry}/{consul}",
-        "imagePython": get_python_image(federation),
-    }
-    return own if federation.image_registry else {"imageConsul": own["imageConsul"]} if federation.official else {}
+    envoy = get_envoy_image(federation, datacenter)
+    chosen = {}
+    if federation.image_registry or envoy != ENVOY:
+        chosen["image"] = f"{registry}/{envoy}"
+    if federation.image_registry or federation.official:
+        chosen["imageConsul"] = f"{registry}/{consul}"
+    if federation.image_registry:
+        chosen["imagePython"] = get_python_image(federation)
+    return chosen
+
+
+def get_envoy_image(federation: Federation, datacenter: Datacenter) -> str:
+    """Return the image of Envoy that fits a datacenter's Consul version, without its registry."""
+    consul = get_version(get_user_image(datacenter.values).partition("@")[0])
+    if not versions.parse(consul):
+        consul = _version(federation, datacenter) if federation.official else datacenter.consul_version
+    return f"{_ENVOY}:v{envoy_versions.choose_for_consul(consul)}"
+
+
+def get_envoy_version(image: str) -> str:
+    """Return the version in the tag of an image of Envoy, such as 1.36.4 for envoy:distroless-v1.36.4.
+
+    Return an empty string for other images, such as consul-dataplane, whose tags aren't versions of Envoy.
+    """
+    name, _, tag = image.partition("@")[0].rpartition("/")[2].partition(":")
+    found = re.search(r"\d{1,9}\.\d{1,9}\.\d{1,9}", tag)
+    return found[0] if found and "envoy" in name else ""
 
 
 def _version(federation: Federation, datacenter: Datacenter) -> str:

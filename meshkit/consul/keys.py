@@ -2,7 +2,7 @@
 
 The files in ``chart_keys`` contain one path per line. Paths that end in ``.*`` allow any keys below them. The file of a
 minor version's first release lists all keys. The files of later patch versions list only the changes.
-``scripts/chart-keys`` creates the files.
+``scripts/chart-keys`` creates the files. All keys are allowed in a minor version without a file.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class UnknownKey:
 
 def find_unknown_keys(values: Mapping[str, Any], version: str) -> Iterator[UnknownKey]:
     """Yield each key that a version of the official chart does not have."""
-    yield from _unknown(values, _tree(official.find_known_version(version)), ())
+    if tree := _tree(official.find_known_version(version)):
+        yield from _unknown(values, tree, ())
 
 
 def find_flat_values(values: Mapping[str, Any], version: str) -> Iterator[tuple[str, ...]]:

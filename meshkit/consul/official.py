@@ -1,29 +1,28 @@
-"""Look up the supported versions of the official chart in ``official.json``.
+"""Look up the supported versions of the official chart in ``versions.toml``.
 
 Later patch versions are supported too, so that users can install security fixes without a new version of meshkit.
 """
 
 from __future__ import annotations
 
-import json
 import re
-from pathlib import Path
-from typing import Any
 
-_FACTS: dict[str, Any] = json.loads(Path(__file__).with_name("official.json").read_text())
+from meshkit.consul import versions
+from meshkit.errors import UsageError
+
 _VERSION = re.compile(r"(\d+)\.(\d+)\.(\d+)")
 
-REPOSITORY = str(_FACTS["repository"])
+REPOSITORY = versions.CHART_REPOSITORY
 """The URL of HashiCorp's chart repository."""
 
-DEFAULT = str(_FACTS["default"])
+DEFAULT = versions.DEFAULTS.chart
 """The default chart version for new federations."""
 
-COLLECTOR_VERSION = str(_FACTS["collector"])
-"""The version of the telemetry collector, which is the same in all supported versions."""
+COLLECTOR_VERSION = versions.CHART_COLLECTOR
+"""The version of the telemetry collector."""
 
-VERSIONS = tuple(_FACTS["consul"])
-"""The chart versions that ``official.json`` lists, oldest first."""
+VERSIONS = tuple(versions.CHART_CONSUL)
+"""The listed chart versions, oldest first. Existing federations can have those with defects, so they are included."""
 
 
 def consul_version(chart: str) -> str:
@@ -32,17 +31,17 @@ def consul_version(chart: str) -> str:
     If the chart version is not listed, return the Consul version of the last listed patch version or of the default
     chart.
     """
-    return str(_FACTS["consul"][find_known_version(chart) or DEFAULT])
+    return versions.CHART_CONSUL[find_known_version(chart) or DEFAULT]
 
 
 def chart_for(consul: str) -> str:
     """Return the newest chart version that installs a Consul version, or an empty string."""
-    found = [chart for chart, installs in _FACTS["consul"].items() if installs == consul]
+    found = [chart for chart, installs in versions.CHART_CONSUL.items() if installs == consul]
     return found[-1] if found else ""
 
 
 def find_known_version(version: str) -> str:
-    """Return the chart version if ``official.json`` lists it.
+    """Return the chart version if ``versions.toml`` lists it.
 
     For a newer patch version, return the last listed patch version. Otherwise, return an empty string.
     """
@@ -52,12 +51,38 @@ def find_known_version(version: str) -> str:
     return patches[-1] if patches and _parse(version) > _parse(patches[-1]) else ""
 
 
+def refuse_defect(version: str) -> None:
+    """Raise UsageError if a chart version has a known defect."""
+    if defect := versions.CHART_DEFECTS.get(version):
+        raise UsageError(
+            f"meshkit does not install the official chart {version}, because {defect.reason}",
+            hint=f"use the corrected chart, with chartVersion in mesh.yaml or with --chart-version {defect.fixed_in}",
+        )
+
+
 def format_versions() -> str:
-    """Return the listed chart versions as text, such as ``1.9.0 to 1.9.11, 2.0.0 to 2.0.3``."""
+    """Return the chart versions that users can choose, such as ``1.9.0 to 1.9.11, 2.0.0 to 2.0.3 except 2.0.2``."""
     minors: dict[str, list[str]] = {}
     for version in VERSIONS:
         minors.setdefault(version.rpartition(".")[0], []).append(version)
-    return ", ".join(f"{found[0]} to {found[-1]}" for found in minors.values())
+    texts = []
+    for patches in minors.values():
+        text = f"{patches[0]} to {patches[-1]}" if len(patches) > 1 else patches[0]
+        defective = [patch for patch in patches if patch in versions.CHART_DEFECTS]
+        texts.append(f"{text} except {' and '.join(defective)}" if defective else text)
+    return ", ".join(texts)
+
+
+def explain_unlisted_kubernetes(chart: str, kubernetes: str) -> str:
+    """Return a text if HashiCorp doesn't list a version of Kubernetes for a chart version, or an empty string."""
+    listed = versions.CHART_KUBERNETES.get(chart.rpartition(".")[0])
+    found = versions.parse_series(kubernetes)
+    if not listed or not found:
+        return ""
+    oldest, newest = listed
+    if versions.parse(oldest) <= found <= versions.parse(newest):
+        return ""
+    return f"HashiCorp lists Kubernetes {oldest} to {newest} for the chart {chart}, but the cluster has {kubernetes}"
 
 
 def _parse(version: str) -> tuple[int, ...]:

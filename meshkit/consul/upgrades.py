@@ -1,29 +1,27 @@
 """Check whether Consul supports an upgrade between two versions.
 
-HashiCorp supports upgrades across at most two release series, such as 1.20 to 1.22. Downgrades to an older series are
-not supported, because the older version may not be able to read the Raft log. ``upgrades.json`` lists the series in
-order, and the date on which support ends for the series that HashiCorp still supports.
+HashiCorp supports upgrades across at most two release series, such as 1.20 to 1.22, and to 2.1 only from 2.0.
+Downgrades to an older series are not supported, because the older version may not be able to read the Raft log.
+``versions.toml`` lists the series.
 """
 
 from __future__ import annotations
 
-import json
 import re
 from datetime import date
-from pathlib import Path
-from typing import Any
 
-_FACTS: dict[str, Any] = json.loads(Path(__file__).with_name("upgrades.json").read_text())
+from meshkit.consul import official, versions
+
 _VERSION = re.compile(r"(\d+)\.(\d+)\.(\d+)(?:-[0-9A-Za-z.]+)*")
 
-SOURCE = str(_FACTS["source"])
+SOURCE = versions.SOURCES["consul-upgrades"].url
 """The URL of HashiCorp's upgrade rules."""
 
-SERIES = tuple(_FACTS["series"])
-"""The supported release series, oldest first."""
-
-LAB_SERIES = "1.14"
+LAB_SERIES = versions.DEFAULTS.lab_consul
 """The series that a lab builds from source. It can change only its patch release."""
+
+SERIES: tuple[str, ...] = tuple(name for name in versions.CONSUL if name != LAB_SERIES)
+"""The release series that meshkit accepts, oldest first."""
 
 
 def is_version(text: str) -> bool:
@@ -53,27 +51,49 @@ def explain_refusal(current: str, wanted: str) -> str:
             first = SERIES[0]
             last = SERIES[-1]
             return f"meshkit does not support Consul {version}, only {first} to {last}"
-    step = SERIES.index(after) - SERIES.index(before)
-    if step < 0:
+    if SERIES.index(after) < SERIES.index(before):
         return (
             f"can't downgrade Consul from {current} to {wanted}, because {after} may not be able to read {before} data"
         )
-    furthest = int(_FACTS["furthest"])
-    if step > furthest:
-        between = SERIES[SERIES.index(before) + furthest]
-        return f"can't upgrade Consul directly from {current} to {wanted}; upgrade to {between} first"
+    furthest = _find_furthest(before)
+    if SERIES.index(after) > SERIES.index(furthest):
+        return f"can't upgrade Consul directly from {current} to {wanted}; upgrade to {furthest} first"
     return ""
 
 
-def explain_end_of_support(version: str, today: date) -> str:
-    """Return why HashiCorp no longer supports a version, or an empty string."""
-    series = get_series(version)
-    if series not in (LAB_SERIES, *SERIES):
+def find_next_version(current: str) -> str:
+    """Return a version of the newest series that a direct upgrade reaches, or an empty string if there is none.
+
+    Prefer the version that an official chart installs, so that the upgrade works with both charts.
+    """
+    series = get_series(current)
+    if series not in SERIES[:-1]:
         return ""
-    end = _FACTS["support_ends"].get(series)
-    if end is None:  # HashiCorp lists only supported series
-        return f"Consul {version} is no longer supported"
-    return f"support for Consul {version} ended on {end}" if date.fromisoformat(end) < today else ""
+    furthest = _find_furthest(series)
+    of_charts = [each for each in map(official.consul_version, official.VERSIONS) if get_series(each) == furthest]
+    return of_charts[-1] if of_charts else versions.CONSUL[furthest].latest
+
+
+def _find_furthest(series: str) -> str:
+    """Return the newest series to which a series can be upgraded directly."""
+    start = SERIES.index(series)
+    reachable = [name for name in SERIES if SERIES.index(versions.CONSUL[name].upgrades_from) <= start]
+    return reachable[-1]
+
+
+def explain_end_of_support(version: str, today: date) -> str:
+    """Return why HashiCorp no longer supports a version of the free edition, or an empty string."""
+    series = versions.CONSUL.get(get_series(version))
+    if series and series.support_ends and series.support_ends < today:
+        return f"support for the free edition of Consul {version} ended on {series.support_ends}"
+    return ""
+
+
+def explain_untested(version: str) -> str:
+    """Return a text if a version's series is newer than all with which meshkit has run, or an empty string."""
+    if versions.parse_series(version) <= versions.parse_series(versions.DEFAULTS.consul):
+        return ""
+    return f"meshkit has not run with Consul {get_series(version)}, so try it on test clusters first"
 
 
 def can_go_back(current: str, wanted: str) -> bool:

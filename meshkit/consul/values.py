@@ -160,7 +160,7 @@ def _light(federation: Federation, datacenter: Datacenter) -> Values:
         "meshGateway": {"aclToken": _token("mesh-gateway")},
         **metrics.create_light_values(datacenter),
     }
-    return merge(values, images.get_light_images(federation.image_registry))
+    return merge(values, images.get_light_images(federation, datacenter))
 
 
 def _official(federation: Federation, datacenter: Datacenter) -> Values:

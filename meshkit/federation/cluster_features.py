@@ -5,6 +5,8 @@ An API group alone proves little: add-ons share groups, and CRDs remain after th
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from meshkit.backends.base.kube import Kube, Ref
 from meshkit.errors import ForbiddenError
 from meshkit.platforms.catalog import Feature, get_catalog
@@ -12,9 +14,13 @@ from meshkit.platforms.catalog import Feature, get_catalog
 
 def read_features(kube: Kube) -> frozenset[str]:
     """Return the keys of the cluster's features."""
+    return frozenset(feature.key for feature in select_features(kube, get_catalog().features.values()))
+
+
+def select_features(kube: Kube, features: Iterable[Feature]) -> list[Feature]:
+    """Return those of the features that the cluster has."""
     groups = kube.api_groups()
-    candidates = (feature for feature in get_catalog().features.values() if feature.group in groups)
-    return frozenset(feature.key for feature in candidates if _is_confirmed(kube, feature))
+    return [feature for feature in features if feature.group in groups and _is_confirmed(kube, feature)]
 
 
 def _is_confirmed(kube: Kube, feature: Feature) -> bool:

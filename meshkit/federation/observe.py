@@ -16,6 +16,7 @@ from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.consul import acl, config_entries, failover, gateway, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
+from meshkit.consul.running_envoys import list_envoys
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.federation.server_versions import find_oldest_version
@@ -115,6 +116,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         skew_s=(time - now).total_seconds(),
         servers=_create_servers(_select(pods, "server")),
         gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
+        envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
         certificates=tuple(_read_certificates(kube, dc, time)),
     )

@@ -1,6 +1,7 @@
 """Add to a federation's state where its pods run: the lost nodes of proxies, and replicas that are not spread.
 
-``observe`` leaves this out, because waits call it every few seconds, and clusters can have many nodes.
+The same pods show the proxies' images. ``observe`` leaves all this out, because waits call it every few seconds, and
+clusters can have many nodes.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ from functools import partial
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.consul.running_envoys import list_envoys
 from meshkit.federation import node_loss
-from meshkit.federation.context import Context
+from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet import spreading
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.lost_pods import list_lost_nodes
@@ -21,20 +23,23 @@ from meshkit.model.nodes import Crowding, Group, merge_lost
 
 
 def add(context: Context, state: FederationState) -> FederationState:
-    """Return the state with the lost nodes of proxies, and with the replicas that are not spread."""
+    """Return the state with the lost nodes and the images of proxies, and with the replicas that are not spread."""
     readable = [dc.name for dc in state.datacenters if not dc.error]
     proxies: dict[str, list[list[Manifest]]] = {dc.name: [] for dc in state.datacenters}
     for place, pods in node_loss.list_proxy_pods(context, readable).items():
         proxies[place.datacenter].append(pods)
-    datacenters = [_add_lost_nodes(dc, proxies[dc.name]) for dc in state.datacenters]
+    datacenters = [_add_proxies(context, dc, proxies[dc.name]) for dc in state.datacenters]
     calls = {dc.name: partial(_find_crowding, context, dc, proxies[dc.name]) for dc in datacenters if not dc.error}
     found, _ = call_all(calls)
     return replace(state, datacenters=tuple(replace(dc, crowding=found.get(dc.name)) for dc in datacenters))
 
 
-def _add_lost_nodes(dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]) -> DatacenterState:
+def _add_proxies(context: Context, dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]) -> DatacenterState:
+    if not proxies:
+        return dc
     more = (node for pods in proxies for node in list_lost_nodes(pods))
-    return replace(dc, lost_nodes=merge_lost((*dc.lost_nodes, *more)))
+    envoys = list_envoys(find_datacenter(context, dc.name), (pod for pods in proxies for pod in pods))
+    return replace(dc, lost_nodes=merge_lost((*dc.lost_nodes, *more)), envoys=(*dc.envoys, *envoys))
 
 
 def _find_crowding(

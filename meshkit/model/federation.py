@@ -193,6 +193,20 @@ class ProgramState:
     """Whether the version follows that of the running command. A text that is no version is neither older nor newer."""
 
 
+EnvoyRole = Literal["mesh gateway", "sidecar", "proxy"]
+
+
+@dataclass(frozen=True)
+class EnvoyState:
+    """An image of Envoy that runs in mesh gateways, in the mesh probe's sidecar or in the proxies of exposures."""
+
+    role: EnvoyRole
+    image: str
+    version: str
+    setting: str = ""
+    """The key below the datacenter in mesh.yaml with which the user has named the image, or empty."""
+
+
 @dataclass(frozen=True)
 class ServiceFailover:
     """The datacenters that get a service's requests, in order, if the caller's own datacenter has no healthy instance.
@@ -256,6 +270,7 @@ class DatacenterState:
     error: str = ""
     consul_error: str = ""
     programs: tuple[ProgramState, ...] = ()
+    envoys: tuple[EnvoyState, ...] = ()
     lost_nodes: tuple[LostNode, ...] = ()
     crowding: tuple[Crowding, ...] | None = None
     """The replicas that are not spread, or None if the cluster's nodes were not listed."""

@@ -66,6 +66,8 @@ class Feature:
     nodes: str = ""
     adds_nodes: bool = False
     storage: str = ""
+    values: Mapping[str, Any] = field(default_factory=dict)
+    platform: str = ""
 
 
 @dataclass(frozen=True)
@@ -143,6 +145,11 @@ def get_catalog() -> Catalog:
 def get_platform(key: str) -> Platform | None:
     """Return a platform by its key, or None."""
     return get_catalog().platforms.get(key)
+
+
+def list_features_with_values(platform: str) -> list[Feature]:
+    """Return the features of a platform with which the official chart needs further values."""
+    return [feature for feature in get_catalog().features.values() if feature.values and feature.platform == platform]
 
 
 def get_title(key: str) -> str:

@@ -168,6 +168,8 @@ platforms:
 #   nodes        a label selector for nodes, for users who may not read the CRD
 #   adds_nodes   whether the cluster adds nodes for pending pods
 #   storage      hint for clusters without a default StorageClass, instead of the platform's. KUBECTL starts a command.
+#   values       Helm values that the official chart needs in such a cluster. The datacenter's own values override them.
+#   platform     the only platform whose clusters can need these values
 features:
   # helm uninstall leaves the controller's CRDs in the cluster.
   aws-controller:
@@ -191,6 +193,10 @@ features:
     group: auto.gke.io
     node_prefix: gk3-
     adds_nodes: true
+    # The servers have required pod anti-affinity, which Autopilot refuses below 500m:
+    # https://github.com/replicatedhq/kots/pull/3434
+    values: {server: {resources: {requests: {cpu: 500m}}}}
+    platform: gke
   karpenter:
     group: karpenter.sh
     adds_nodes: true

@@ -15,6 +15,7 @@ from meshkit.consul.names import SERVER_CERT
 from meshkit.health.gateway_limits import add as add_refusals
 from meshkit.model.federation import (
     CertificateState,
+    EnvoyState,
     FederationState,
     GatewayState,
     LinkState,
@@ -126,7 +127,20 @@ BROKEN = {
     "consul_unsupported": (
         lambda s: with_eks(s, consul_version="1.20.1"),
         "warn",
-        "eks: Consul 1.20.1 is no longer supported",
+        "eks: support for the free edition of Consul 1.20.1 ended on 2025-05-06",
+    ),
+    "envoy_vulnerable": (
+        lambda s: with_eks(s, envoys=(EnvoyState("proxy", "envoy:v1.36.10", "1.36.10"),)),
+        "warn",
+        (
+            "eks: a proxy of an exposure runs Envoy 1.36.10, which has CVE-2026-35189 (a TLS handshake can exhaust the "
+            "memory), fixed in 1.36.11"
+        ),
+    ),
+    "envoy_unsupported": (
+        lambda s: with_eks(s, envoys=(EnvoyState("mesh gateway", "envoy:v1.30.1", "1.30.1"),)),
+        "warn",
+        "eks: a mesh gateway runs Envoy 1.30.1, which is no longer supported",
     ),
     "leader_missing": (lambda s: with_consul(s, leader=""), "fail", "eks: the Consul servers have no leader"),
     "gateway_address_missing": (
@@ -354,4 +368,4 @@ def test_codes_of_related_causes_exist() -> None:
 def test_convergence_is_part_of_all_checks() -> None:
     assert [c for c in FEDERATION_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
     others = {c.category for c in FEDERATION_CHECKS} - {c.category for c in CONVERGENCE}
-    assert others == {"clusters", "nodes", "trust", "failover"}
+    assert others == {"clusters", "nodes", "trust", "failover", "envoy"}

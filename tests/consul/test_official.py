@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.consul import official
+from meshkit.consul import keys, official
 
 
 @pytest.mark.parametrize(
@@ -14,7 +14,7 @@ from meshkit.consul import official
         pytest.param("1.9.12", "1.9.11", id="a later one of a known minor is like its newest"),
         pytest.param("2.0.17", "2.0.3", id="of every known minor"),
         pytest.param("1.9.4", "", id="one that was never published"),
-        pytest.param("2.1.0", "", id="a later minor may have other keys"),
+        pytest.param("2.2.0", "", id="a later minor may have other keys"),
         pytest.param("1.8.16", "", id="an earlier minor"),
         pytest.param("1.9.11-rc1", "", id="a pre-release"),
         pytest.param("latest", "", id="no version"),
@@ -35,4 +35,17 @@ def test_chart_for_returns_newest_chart() -> None:
 
 
 def test_format_versions_groups_by_minor() -> None:
-    assert official.format_versions() == "1.9.0 to 1.9.11, 2.0.0 to 2.0.3"
+    assert official.format_versions() == "1.9.0 to 1.9.11, 2.0.0 to 2.0.3 except 2.0.2, 2.1.0"
+
+
+def test_chart_without_list_of_keys_allows_all_keys() -> None:
+    values = {"global": {"globalRegistry": {"enabled": True}}}
+    assert [len(list(keys.find_unknown_keys(values, version))) for version in ("2.0.3", "2.1.0")] == [1, 0]
+
+
+@pytest.mark.parametrize(
+    ("chart", "kubernetes", "is_listed"),
+    [("1.9.11", "v1.35.2-gke.1", True), ("1.9.12", "v1.36.0", False), ("2.1.0", "v1.31.0", False), ("2.1.0", "", True)],
+)
+def test_unlisted_kubernetes_is_explained(chart: str, kubernetes: str, is_listed: bool) -> None:  # noqa: FBT001 - a column
+    assert (official.explain_unlisted_kubernetes(chart, kubernetes) == "") is is_listed

@@ -10,13 +10,13 @@
   telemetryCollector.image: mirror.example/hub/hashicorp/consul-telemetry-collector:0.0.2
 light:
   global.image: mirror.example/hub/hashicorp/consul:1.22.7
-  global.imageEnvoy: mirror.example/hub/envoyproxy/envoy:v1.36.4
+  global.imageEnvoy: mirror.example/hub/envoyproxy/envoy:v1.36.13
 probe:
-  image: mirror.example/hub/envoyproxy/envoy:v1.36.4
+  image: mirror.example/hub/envoyproxy/envoy:v1.36.13
   imageConsul: mirror.example/hub/hashicorp/consul:1.22.7
   imagePython: mirror.example/hub/library/python:3.13-slim
 probe of 2.0.3:
-  image: mirror.example/hub/envoyproxy/envoy:v1.36.4
+  image: mirror.example/hub/envoyproxy/envoy:v1.38.9
   imageConsul: mirror.example/hub/hashicorp/consul:2.0.3
   imagePython: mirror.example/hub/library/python:3.13-slim
 schedule:

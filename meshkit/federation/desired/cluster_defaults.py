@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from meshkit.config.helm_values import merge
 from meshkit.consul import images
 from meshkit.consul.placement import get_placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation.cluster_features import read_features
+from meshkit.federation.cluster_features import read_features, select_features
 from meshkit.federation.context import Context
 from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
 from meshkit.model.federation import CONSUL_VERSION_LABEL, Datacenter
 from meshkit.platforms import platform_detection
-from meshkit.platforms.catalog import get_catalog, get_platform
+from meshkit.platforms.catalog import get_catalog, get_platform, list_features_with_values
 from meshkit.platforms.platform_detection import ClusterAttributes
 
 # The default numbers of Consul servers and mesh gateways in a cluster with enough nodes.
@@ -50,6 +51,18 @@ def complete(context: Context, datacenter: Datacenter) -> Datacenter:
         platform=platform.key if platform else "",
         load_balancer=balancer.key if balancer else "",
     )
+
+
+def add_feature_values(context: Context, datacenter: Datacenter) -> Datacenter:
+    """Return the datacenter with the values that the official chart needs in its cluster. The user's values win."""
+    candidates = list_features_with_values(datacenter.platform)
+    try:
+        features = select_features(context.kube[datacenter.name], candidates) if candidates else []
+    except MeshkitError:
+        return datacenter
+    for feature in features:
+        datacenter = replace(datacenter, values=merge(feature.values, datacenter.values))
+    return datacenter
 
 
 def choose_consul(context: Context, datacenter: Datacenter) -> Datacenter:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from meshkit.backends.base.kube import Ref
-from meshkit.consul import official, upgrades
+from meshkit.consul import official, upgrades, versions
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.context import Context
@@ -31,17 +31,24 @@ def resolve_defaults(context: Context) -> Context:
     if federation.official:
         if not federation.chart_version:
             _note_end_of_support(context)
-        servers = context.each(lambda dc: dc.api_server or _api_server(context, dc))
+        _note_chart(context)
+        completed = context.each(lambda dc: _complete_official(context, dc), federation.datacenters)
         federation = replace(
             federation,
             chart_version=federation.chart_version or official.DEFAULT,
-            datacenters=tuple(replace(dc, api_server=servers[dc.name]) for dc in federation.datacenters),
+            datacenters=tuple(completed[dc.name] for dc in federation.datacenters),
         )
         federation = gateway_api.exclude_existing_crds(replace(context, federation=federation))
     else:
         chosen = context.each(lambda dc: cluster_defaults.choose_consul(context, dc), federation.datacenters)
         federation = replace(federation, datacenters=tuple(chosen[dc.name] for dc in federation.datacenters))
     return replace(context, federation=federation)
+
+
+def _complete_official(context: Context, datacenter: Datacenter) -> Datacenter:
+    """Return the datacenter with the settings that only the official chart needs."""
+    api_server = datacenter.api_server or _api_server(context, datacenter)
+    return cluster_defaults.add_feature_values(context, replace(datacenter, api_server=api_server))
 
 
 def _note_end_of_support(context: Context) -> None:
@@ -55,6 +62,16 @@ def _note_end_of_support(context: Context) -> None:
         text = f"{why}, but meshkit has not been tested with a newer version yet"
         other = f"To install Consul {official.consul_version(newest)}, use --chart-version {newest}"
         context.observe(Note(f"{text}. {other}"))
+
+
+def _note_chart(context: Context) -> None:
+    """Tell the user if an existing federation's chart has a defect, or if a new federation's Consul is untested."""
+    chart = context.federation.chart_version
+    if defect := versions.CHART_DEFECTS.get(chart):
+        text = f"the official chart {chart} has a defect: {defect.reason}"
+        context.observe(Note(f"{text}. To replace the chart, run: meshkit upgrade --chart-version {defect.fixed_in}"))
+    elif (why := upgrades.explain_untested(official.consul_version(chart))) and not context.state.identity():
+        context.observe(Note(why))
 
 
 def _chart(federation: Federation) -> str:

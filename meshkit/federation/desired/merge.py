@@ -11,9 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import fields, replace
 from typing import Any
 
-from meshkit.consul import gateway_crds, images
+from meshkit.config import helm_values
+from meshkit.consul import gateway_crds, images, official
 from meshkit.errors import UsageError
 from meshkit.model.federation import Datacenter, Federation
+from meshkit.platforms.catalog import list_features_with_values
 
 _FEDERATION_OPTIONS = ("primary", "chart", "chart_version", "chart_repo", "image_registry")
 """Options that apply to the whole federation."""
@@ -29,6 +31,8 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
     ``given`` are the user's options, named like the fields of Datacenter and Federation. ``given`` is None if ``named``
     comes from a file, which contains all settings of its datacenters.
     """
+    if known is None or named.chart_version != known.chart_version:
+        official.refuse_defect(named.chart_version)
     if known is None:
         return named
     _refuse_federation_changes(named, known, named.primary.name if given is None else (given.get("primary") or ""))
@@ -89,10 +93,18 @@ def _keep_cluster_facts(dc: Datacenter, before: Datacenter) -> Datacenter:
         servers=dc.servers or before.servers,
         gateways=dc.gateways or before.gateways,
         api_server=dc.api_server or before.api_server,
-        values=gateway_crds.keep_choice(dc.values, before.values),
+        values=_keep_chosen_values(dc.values, before),
         platform=dc.platform or before.platform,
         load_balancer=dc.load_balancer or before.load_balancer,
     )
+
+
+def _keep_chosen_values(values: Mapping[str, Any], before: Datacenter) -> Mapping[str, Any]:
+    """Return the user's values with those that meshkit has added for the cluster, so that they are no change."""
+    for feature in list_features_with_values(before.platform):
+        if helm_values.merge(before.values, feature.values) == before.values:
+            values = helm_values.merge(feature.values, values)
+    return gateway_crds.keep_choice(values, before.values)
 
 
 def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datacenter:

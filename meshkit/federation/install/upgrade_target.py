@@ -33,6 +33,7 @@ def resolve_target(context: Context, consul: str, chart: str, path: str) -> Upgr
             f"official chart {chart} is not supported",
             hint=f"use one of these versions: {official.format_versions()}",
         )
+    official.refuse_defect(chart)
     if federation.chart_path and not path:
         raise UsageError(
             f"can't find the new chart, because the installed chart came from {federation.chart_path}",

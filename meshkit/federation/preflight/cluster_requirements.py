@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from meshkit.consul import internal_gateway, placement
+from meshkit.consul import internal_gateway, official, placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
 from meshkit.federation.preflight import capacity
@@ -44,6 +44,9 @@ def create_notes(federation: Federation, seen: Mapping[str, ClusterFacts]) -> It
             yield from _note_large_share(federation, datacenter, cluster)
             yield from _note_missing_load_balancer(datacenter, cluster)
             yield from _note_used_port(datacenter, cluster)
+            chart = federation.with_chart_of(datacenter).chart_version
+            if federation.official and (why := official.explain_unlisted_kubernetes(chart, cluster.version)):
+                yield Note(why, datacenter.name)
             found = get_platform(datacenter.platform)
             if found and found.light_chart and not federation.official:
                 yield Note(found.light_chart.replace("NAMESPACE", datacenter.namespace), datacenter.name)

@@ -13,7 +13,7 @@ from typing import Any
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.config.helm_values import merge
-from meshkit.consul import gateway_crds, official
+from meshkit.consul import gateway_crds, versions
 from meshkit.consul.gateway_crds import GATEWAYS, GROUP, TCP_ROUTES, ChartCrds
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import ConflictError, MeshkitError
@@ -153,7 +153,7 @@ def _find_unserved(chart: ChartCrds, found: _Existing) -> list[str]:
 
 
 def _create_hint(*, is_about_tcp: bool) -> str:
-    newest = f"--chart-version {official.VERSIONS[-1]}"
+    newest = f"--chart-version {versions.DEFAULTS.rendered_chart}"
     if is_about_tcp:
         return f"use a chart that needs no TCPRoutes: {newest}, or --chart light"
     return f"install the standard CRDs of Gateway API 1.0 or later and use {newest}, or use --chart light"

@@ -7,7 +7,7 @@ port: 8080
 extraContainers: []
 # Services that the pod calls, each through its own local port: [{service: web, datacenter: eks, port: 9000}]
 upstreams: []
-image: docker.io/envoyproxy/envoy:v1.36.4
+image: docker.io/envoyproxy/envoy:v1.36.13
 imageConsul: docker.io/hashicorp/consul:1.22.7
 imagePython: docker.io/library/python:3.13-slim
 imagePullPolicy: IfNotPresent

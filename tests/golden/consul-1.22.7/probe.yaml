@@ -478,7 +478,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       containers:
         - name: echo
-          image: docker.io/envoyproxy/envoy:v1.36.4
+          image: docker.io/envoyproxy/envoy:v1.36.13
           imagePullPolicy: IfNotPresent
           command: [/usr/local/bin/envoy]
           args: [--config-path, /config/echo.json, --concurrency, "1", --log-level, warning, --disable-hot-restart]
@@ -497,7 +497,7 @@ spec:
             - {name: config, mountPath: /config, readOnly: true}
             - {name: tmp, mountPath: /tmp}
         - name: sidecar
-          image: docker.io/envoyproxy/envoy:v1.36.4
+          image: docker.io/envoyproxy/envoy:v1.36.13
           imagePullPolicy: IfNotPresent
           command: [/usr/local/bin/envoy]
           args: [--config-path, /envoy/bootstrap.json, --concurrency, "1", --log-level, warning, --disable-hot-restart]

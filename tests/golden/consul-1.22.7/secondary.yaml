@@ -541,7 +541,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
       containers:
         - name: mesh-gateway
-          image: docker.io/envoyproxy/envoy:v1.36.4
+          image: docker.io/envoyproxy/envoy:v1.36.13
           imagePullPolicy: IfNotPresent
           command: [/usr/local/bin/envoy]
           args:
