@@ -15,6 +15,7 @@ from federation.mesh import NAMESPACE, Mesh, wait_for
 
 from meshkit.consul.names import NETWORK_TEST
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.federation.preflight import admission
 from meshkit.federation.preflight.network_objects import LISTENER, WEBHOOK_KIND
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -33,6 +34,12 @@ def mesh(unfederated: Mesh) -> Iterator[Mesh]:
     unfederated.destroy()
     for name in unfederated.names:
         lab.kubectl(name, "delete", "namespace", NAMESPACE, "--ignore-not-found")
+
+
+@pytest.fixture(autouse=True)
+def _skip_admission_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let preflight reach the network test. The stand-in's pods don't meet the level restricted."""
+    monkeypatch.setenv(admission.SKIP, "1")
 
 
 def list_leftovers(mesh: Mesh) -> list[str]:

@@ -23,6 +23,10 @@ WORKLOADS = {"StatefulSet": "StatefulSet", "ReplicaSet": "Deployment", "Job": "J
 
 FINAL_ANSWERS = (
     (("exceeded quota", "failed quota"), "change the quota, or the pods' resources: {kubectl} describe resourcequota"),
+    (
+        ("usage per Container", "usage per Pod", "ratio per Container", "ratio per Pod"),
+        "change the LimitRange, or the pods' resources: {kubectl} describe limitrange",
+    ),
     (("violates PodSecurity",), "change the Pod Security label: {kubectl} get namespace {namespace} --show-labels"),
     (
         ("denied the request", "denied request"),
@@ -70,20 +74,25 @@ def _find_answer(kube: Kube, ref: Ref, workload: Manifest) -> str:
     return str(refusals[-1]["message"]) if refusals else ""
 
 
+def find_hint(answer: str, cluster: Cluster) -> str:
+    """Return the hint for an API server's error that comes from a quota or a policy, or an empty string."""
+    advice = next((advice for parts, advice in FINAL_ANSWERS if any(part in answer for part in parts)), "")
+    general = advice.format(kubectl=kubectl(cluster.context, cluster.namespace), namespace=cluster.namespace)
+    return find_refusal_hint(answer, cluster.namespace) or general
+
+
 def _create_problem(kube: Kube, cluster: Cluster, ref: Ref, answer: str) -> PodProblem:
     text = f"{ref} can't create pods: {answer.partition('is forbidden: ')[2] or answer}"
-    command = kubectl(cluster.context, ref.namespace)
     if hint := find_refusal_hint(answer, ref.namespace):
         return PodProblem(text, hint, FINAL_S)
-    for parts, advice in FINAL_ANSWERS:
-        if any(part in answer for part in parts):
-            is_final = not any(_is_ending(pod) for pod in kube.list("Pod", ref.namespace))
-            hint = advice.format(kubectl=command, namespace=ref.namespace)
-            return PodProblem(text, hint, FINAL_S if is_final else PENDING_S)
+    if hint := find_hint(answer, cluster):
+        is_final = not any(is_ending(pod) for pod in kube.list("Pod", ref.namespace))
+        return PodProblem(text, hint, FINAL_S if is_final else PENDING_S)
+    command = kubectl(cluster.context, ref.namespace)
     return PodProblem(text, f"look for the cause: {command} describe {ref.kind.lower()} {ref.name}", PENDING_S)
 
 
-def _is_ending(pod: Manifest) -> bool:
+def is_ending(pod: Manifest) -> bool:
     """Return whether a pod counts toward a quota now, but will end soon."""
     is_job = "job-name" in (pod["metadata"].get("labels") or {})
     has_ended = (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")

@@ -156,9 +156,14 @@ def _find_differences(kube: Kube, namespace: str, wanted: Sequence[Manifest]) ->
         if found is None:
             yield f"{ref} not created yet"
         else:
-            path = manifests.find_difference(_select_fields(manifest), _select_fields(found))
+            path = find_changed_field(manifest, found)
             if path:
                 yield f"{ref} not updated yet: {path} differs"
+
+
+def find_changed_field(wanted: Manifest, found: Manifest) -> str:
+    """Return the path at which a ConfigMap or a workload differs from the rendered one, or an empty string."""
+    return manifests.find_difference(_select_fields(wanted), _select_fields(found))
 
 
 def _select_fields(manifest: Manifest) -> Manifest:

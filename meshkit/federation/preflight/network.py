@@ -69,7 +69,7 @@ def act(context: Context) -> None:
     primary = context.federation.primary
     scope = _find_scope(context, new)
     context.each(lambda dc: network_pods.delete(context, dc), _find_left(context, new))
-    context.each(lambda dc: _create_namespace(context, dc), scope.ports)
+    context.each(lambda dc: create_namespace(context, dc), scope.ports)
     involved = [dc for dc in context.federation.datacenters if dc in scope.ports or (dc is primary and scope.urls)]
 
     def test(dc: Datacenter) -> list[MeshkitError]:
@@ -78,9 +78,14 @@ def act(context: Context) -> None:
     problems = tuple(problem for found in context.each(test, involved).values() for problem in found)
     if problems:
         error = _combine(context, problems)
-        for note in filter(None, context.each(lambda dc: _describe_namespace(context, dc), scope.ports).values()):
-            error.add_note(note)
+        note_namespaces(context, error, scope.ports)
         raise error
+
+
+def note_namespaces(context: Context, error: MeshkitError, datacenters: Sequence[Datacenter]) -> None:
+    """Add a note to an error for each namespace that preflight leaves behind."""
+    for note in filter(None, context.each(lambda dc: _describe_namespace(context, dc), datacenters).values()):
+        error.add_note(note)
 
 
 def _combine(context: Context, problems: tuple[MeshkitError, ...]) -> CombinedError:
@@ -153,7 +158,8 @@ def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
     return [dc for dc in new if found[dc.name]]
 
 
-def _create_namespace(context: Context, dc: Datacenter) -> None:
+def create_namespace(context: Context, dc: Datacenter) -> None:
+    """Create a datacenter's namespace if it doesn't exist."""
     kube = context.kube[dc.name]
     if kube.get(Ref("Namespace", dc.namespace)) is None:
         kube.apply(kubernetes.create_namespace(dc.namespace))

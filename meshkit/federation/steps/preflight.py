@@ -1,7 +1,7 @@
 """Check all clusters, and report all their problems together before anything changes.
 
-Afterwards, delete unused resources of an earlier installation of the official chart, and test the connections that
-this chart needs.
+Afterwards, create missing namespaces for the dry run of the workloads. Also delete unused resources of an earlier
+installation of the official chart, and test the connections that this chart needs.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from meshkit.federation.context import Context
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker
 from meshkit.federation.preflight import (
+    admission,
     chart_changes,
     chart_values,
     cluster_facts,
@@ -28,6 +29,7 @@ from meshkit.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.federation.preflight.stale_resources import StaleResources
 from meshkit.federation.state.state_directory import State, known
 from meshkit.federation.steps import webhook
+from meshkit.fleet.concurrent_calls import call_together
 from meshkit.kubernetes import kubectl, parse_version
 from meshkit.model.changes import Change
 from meshkit.model.clocks import find_skew
@@ -41,7 +43,9 @@ MINIMUM_VERSION = (1, 25)
 
 def plan(context: Context) -> tuple[Change, ...]:
     """Check all clusters. Return what ``act`` deletes and tests, or raise an error with all problems."""
-    return (*check_clusters(context, has_consul=context.federation.gitops), *network.plan(context))
+    deletions = check_clusters(context, has_consul=context.federation.gitops)
+    dry_runs, tests = call_together(partial(admission.plan, context), partial(network.plan, context))
+    return (*deletions, *dry_runs, *tests)
 
 
 def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
@@ -84,11 +88,12 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
 
 
 def act(context: Context) -> None:
-    """Delete stale resources of an earlier installation, then test the network."""
+    """Delete stale resources of an earlier installation. Then test the workloads in new namespaces, and the network."""
     if not context.federation.gitops:
         found = _find_stale_resources(context, [dc.name for dc in context.federation.datacenters])
         stale = {each.datacenter: each for each in found if any(stale_resources.list_deletions(each))}
         context.each(lambda dc: stale_resources.delete(context, stale[dc]), stale)
+    admission.act(context)
     network.act(context)
 
 

@@ -22,7 +22,7 @@ from meshkit.federation.install.upgrade_target import (
     format_gitops_steps,
     get_installed_target,
 )
-from meshkit.federation.preflight import chart_values
+from meshkit.federation.preflight import admission, chart_values
 from meshkit.model.changes import DatacenterUpgrade, InstalledVersion, UpgradeTarget
 from meshkit.model.federation import Datacenter
 
@@ -72,15 +72,18 @@ def create_plan(context: Context, target: UpgradeTarget, *, partial: bool = Fals
             hint=f"see the supported upgrades: {upgrades.SOURCE}",
         )
     _check_chart(context, moves)
+    if (why := upgrades.explain_untested(target.consul)) and not all(move.is_done for move in moves):
+        context.observe(Note(why))
     return moves
 
 
 def _check_chart(context: Context, moves: Sequence[DatacenterUpgrade]) -> None:
-    """Raise CombinedError if the new chart is unavailable or does not support the current Helm values."""
+    """Raise CombinedError if the new chart is unavailable, rejects the Helm values, or a cluster refuses its pods."""
     wanted = {move.datacenter.name: move.wanted for move in moves}
     datacenters = tuple(wanted[dc.name] for dc in context.federation.datacenters)
-    afterwards = replace(context.federation, datacenters=datacenters)
-    problems = tuple(chart_values.find_problems(replace(context, federation=afterwards)))
+    afterwards = replace(context, federation=replace(context.federation, datacenters=datacenters))
+    reachable = [move.wanted for move in moves if not move.before.error]
+    problems = tuple(chart_values.find_problems(afterwards)) or admission.find_problems(afterwards, reachable)
     if problems:
         raise CombinedError("can't install the new chart; no changes were made", problems)
 

@@ -29,6 +29,8 @@ DC = Datacenter("aks", "aks", primary=True)
 CONSULS_KINDS = ("ServiceIntentions", "ProxyDefaults", "ServiceDefaults", "ServiceResolvers")
 ANYONE_MAY = {("get", "version"), ("get", "apis"), ("create", "selfsubjectaccessreviews")}
 LISTED_KINDS = (*namespaces.BUILT_IN_KINDS, "CustomResourceDefinition", "Namespace", "PersistentVolume")
+FOR_DRY_RUN = ("create", "pods")
+"""Without this permission, preflight tests only the workloads."""
 FOR_DELETIONS = {("get", "persistentvolumeclaims"), *(("list", objects.resource_of(kind)) for kind in LISTED_KINDS)}
 """The reads that look for the user's data before a deletion. They are optional."""
 
@@ -55,7 +57,7 @@ def test_required_permissions_cover_light_chart(world: FakeFederation, monkeypat
         teardown.remove_datacenters(plans.for_removal(context), world.federation.datacenters, lambda _: "")
     asked = {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul")}
     assert len(used) > 15
-    assert used - ANYONE_MAY - FOR_DELETIONS - asked == {("get", "validatingwebhookconfigurations")}
+    assert used - ANYONE_MAY - FOR_DELETIONS - asked == {("get", "validatingwebhookconfigurations"), FOR_DRY_RUN}
 
 
 def test_removal_without_optional_permissions_keeps_only_namespace(world: FakeFederation) -> None:
@@ -77,7 +79,7 @@ def test_required_permissions_cover_official_chart(mesh: FakeFederation, monkeyp
     asked = {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul", official=True)}
     assert asked - {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul")}
     of_consul = {(verb, kind.lower()) for verb, resource in asked if resource == "*" for kind in CONSULS_KINDS}
-    assert used - ANYONE_MAY - FOR_DELETIONS - asked - of_consul == set()
+    assert used - ANYONE_MAY - FOR_DELETIONS - asked - of_consul == {FOR_DRY_RUN}
 
 
 def test_official_chart_needs_more_permissions() -> None:

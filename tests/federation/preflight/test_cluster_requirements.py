@@ -68,7 +68,7 @@ def create_notes(context: Context) -> list[str]:
 def test_preflight_reports_problems_and_notes(world: FakeFederation) -> None:
     set_nodes(world, "aks", nodes.node("", cpu="2", memory="1Gi"))
     context = create_context(world, chart="light", servers=3)
-    assert preflight.plan(context) == ()
+    assert preflight.check_clusters(context, has_consul=False) == ()
     assert any(isinstance(event, Note) and "of all nodes" in event.text for event in world.events)
     set_nodes(world, "eks")
     with pytest.raises(MeshkitError, match="eks: the cluster has no node that accepts ordinary pods"):

@@ -239,7 +239,7 @@ def test_jobs_outlast_the_longest_test() -> None:
 def test_plan_writes_nothing_and_lists_untested_connections(world: FakeFederation, url: str, doubt: str) -> None:
     change(world, "eks", api_server=url)
     killer = Killer(at_write=0)
-    changes = preflight.plan(world.context(killer=killer))
+    changes = network.plan(world.context(killer=killer))
     assert killer.writes == 0
     assert [(each.action, each.datacenter) for each in changes] == [("verify", dc) for dc in ("aks", "eks", "eks")]
     assert all(each.why.startswith("not tested yet") for each in changes)
@@ -268,7 +268,7 @@ def test_changed_url_is_tested(official: FakeFederation) -> None:
 
 def test_variable_skips_test(world: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(network.SKIP, "1")
-    assert preflight.plan(world.context()) == ()
+    assert network.plan(world.context()) == ()
 
 
 def test_gitops_keeps_objects_without_helm_release(world: FakeFederation) -> None:

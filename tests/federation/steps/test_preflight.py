@@ -256,7 +256,7 @@ def test_existing_federation_passes(mesh: FakeFederation) -> None:
 def test_missing_load_balancer_is_only_noted(world: FakeFederation) -> None:
     status = {"allocatable": {"cpu": "2", "memory": "4Gi"}}
     world.clusters["eks"].put({"kind": "Node", "metadata": {"name": "eks-node"}, "spec": {}, "status": status})
-    assert preflight.plan(world.context()) == ()
+    assert preflight.check_clusters(world.context(), has_consul=False) == ()
     notes = [event for event in world.events if isinstance(event, Note)]
     assert [note.scope for note in notes] == ["eks"]
     assert "may have no load balancer" in notes[0].text
