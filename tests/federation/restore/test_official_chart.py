@@ -37,7 +37,9 @@ SERVERS, GATEWAY = ("StatefulSet", "consul", "consul-server"), Ref("Deployment",
 def jobs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Add the Job that sets up ACLs to the fake chart. Return the clusters in which it has run."""
     template, create, clusters = FakeHelm.template, FakeCluster.create, list[str]()
-    job = {"kind": "Job", "metadata": {"name": official_chart.ACL_JOB, "namespace": "consul"}}
+    metadata = {"name": official_chart.ACL_JOB, "namespace": "consul"}
+    spec = {"template": {"spec": {"containers": [{"name": "server-acl-init"}]}}}
+    job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec}
 
     def complete(cluster: FakeCluster, manifest: Manifest) -> Manifest:
         if (manifest["kind"], manifest["metadata"]["name"]) == ("Job", official_chart.ACL_JOB):
