@@ -277,6 +277,7 @@ def test_only_package_pods_writes_pod_specs():
     assert found == {
         "expose/admission.py",  # multiplies the proxies' containers for a dry run
         "federation/install/releases.py",  # selects fields to compare
+        "federation/preflight/admission_objects.py",  # combines the charts' containers for a dry run
     }
     manifests = {each for each in SOURCE.rglob("*.yaml") if re.search(r"(?m)^\s*containers:", each.read_text())}
     assert manifests == {SOURCE / "lab/addons.yaml"}
