@@ -29,7 +29,7 @@ def test_missing_image_is_reported_soon(restored: Mesh, tmp_path: Path) -> None:
 
     done = restored.meshkit("federate", "-f", broken, "--timeout", "10m", check=False)
     still_works = restored.status()["links"][0]["healthy"]
-    restored.meshkit("federate", "-f", write_file(restored, tmp_path, "docker.io/envoyproxy/envoy:v1.36.4"))
+    restored.meshkit("federate", "-f", write_file(restored, tmp_path, "docker.io/envoyproxy/envoy:v1.36.13"))
 
     assert done.returncode == 1
     error = next(line for line in done.stderr.splitlines() if line.startswith("meshkit: error: "))

@@ -113,7 +113,7 @@ def test_commands_succeed_while_new_connections_are_lost(mesh, store, namespace,
             consul members -wan
             probe matrix
             probe bandwidth NEAR FAR --yes --for 2s
-            probe schedule
+            probe schedule --yes
             probe schedule delete --yes
             capture NEAR --for 2s
             rotate gossip --yes

@@ -24,7 +24,7 @@ from meshkit.lab.waiting import wait_until
 NAMESPACE = "consul"
 PORT, SIDECAR_PORT = 8080, 20000
 TOKEN_SECRET = "trace-token"
-PYTHON_IMAGE, ENVOY_IMAGE = "docker.io/library/python:3.13-slim", "docker.io/envoyproxy/envoy:v1.36.4"
+PYTHON_IMAGE, ENVOY_IMAGE = "docker.io/library/python:3.13-slim", "docker.io/envoyproxy/envoy:v1.36.13"
 STARTED_S = 60.0
 
 ANY_ENVOY = "" if ENVOY_VERSION_CHECK.is_missing_in(CONSUL_VERSION) else "-ignore-envoy-compatibility"

@@ -90,6 +90,12 @@ def get_envoy_image(federation: Federation, datacenter: Datacenter) -> str:
     return f"{_ENVOY}:v{envoy_versions.choose_for_consul(consul)}"
 
 
+def get_proxy_image(federation: Federation, datacenter: Datacenter) -> str:
+    """Return the image for the proxies of exposures. Prefer the user's Envoy, because nodes may reach no other."""
+    own = datacenter.probe.get("image") or _get_global(datacenter.values).get("imageEnvoy")
+    return str(own or f"{federation.image_registry or DEFAULT}/{PROXY_ENVOY}")
+
+
 def get_envoy_version(image: str) -> str:
     """Return the version in the tag of an image of Envoy, such as 1.36.4 for envoy:distroless-v1.36.4.
 

@@ -219,10 +219,10 @@ def choose_replicas(settings: ProxySettings, found: Manifest | None) -> int:
 
 
 def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings) -> Manifest:
-    """Return the Deployment's spec. The pods have the images and the placement of the mesh probe."""
+    """Return the Deployment's spec. The pods have the Python and the placement of the mesh probe."""
     probe = values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
-    init, *containers = _create_containers(probe, settings)
+    init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
     template = specs.create_template(
         containers,
         user=specs.ASSIGNED_USER if dc.platform == "openshift" else specs.DEFAULT_USER,
@@ -256,7 +256,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     }
 
 
-def _create_containers(probe: Mapping[str, Any], settings: ProxySettings) -> Iterator[Manifest]:
+def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_image: str) -> Iterator[Manifest]:
     applied = proxy_settings.add_defaults(settings)
     create = partial(
         specs.create_container,
@@ -274,7 +274,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings) -> Ite
     yield create_python("init", args=["init"])
     yield create(
         "proxy",
-        image=probe.get("image") or f"{images.DEFAULT}/{images.ENVOY}",
+        image=envoy_image,
         command=["/usr/local/bin/envoy", "--config-path", "bootstrap.json", "--disable-hot-restart"],
         args=["--concurrency", str(applied.workers), *envoy.OPTIONS],
         resources=proxy_settings.get_resources(settings, for_agent=False),
