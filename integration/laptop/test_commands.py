@@ -116,7 +116,7 @@ def test_commands_succeed_while_new_connections_are_lost(mesh, store, namespace,
             probe schedule --yes
             probe schedule delete --yes
             capture NEAR --for 2s
-            rotate gossip --yes
+            rotate gossip-key --yes
             support-bundle --write {tmp_path}/bundle.tar.gz
             """,
         )
@@ -149,4 +149,4 @@ def test_commands_succeed_while_credentials_expire(mesh, tmp_path):
         log_in_briefly(mesh, tmp_path, announced_s=2).federate()
         surprised = log_in_briefly(mesh, tmp_path, announced_s=-3600)
         assert count_probes(surprised, 30)[0] == {30}
-        run(surprised, "rotate gossip --yes\ncheck")
+        run(surprised, "rotate gossip-key --yes\ncheck")
