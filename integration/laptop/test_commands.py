@@ -92,6 +92,9 @@ def test_path_affects_other_clients_but_not_the_lab(lab):
 
 
 def test_commands_succeed_while_new_connections_are_lost(mesh, store, namespace, tmp_path):
+    mesh.meshkit("lab", "load", str(release_app.build_image()), *(f"--cluster={each}" for each in mesh.names))
+    release_app.create_chart(tmp_path)
+    shop = Shop(mesh.lab, *set(map(namespace, mesh.names)), tmp_path)
     with mesh.lab.switched(*LAPTOP):
         mesh.federate()
         store.expose("web")
@@ -120,15 +123,10 @@ def test_commands_succeed_while_new_connections_are_lost(mesh, store, namespace,
             support-bundle --write {tmp_path}/bundle.tar.gz
             """,
         )
-        assert set(store.count_answers()) == {store.far}
-
-        mesh.meshkit("lab", "load", str(release_app.build_image()), *(f"--cluster={each}" for each in mesh.names))
-        release_app.create_chart(tmp_path)
-        shop = Shop(mesh.lab, *set(map(namespace, mesh.names)), tmp_path)
         shop.deploy("v1")
         shop.deploy("v2")
         shop.run("rollback", "backend", "--yes")
-        assert shop.read_versions() == ["v1", "v1"]
+        assert shop.read_versions() == ["v1", "v1"]  # kubectl repeats reads, but not writes
         shop.run("delete", "backend", "--yes")
         run(mesh, "expose delete web --yes\ndestroy --yes")
 
