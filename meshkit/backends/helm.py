@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import re
 import shlex
 import subprocess
@@ -61,6 +62,10 @@ class HelmClient:
         self._command = HelmCommand(context, executable, kubeconfig)
         self._client = open_client(self._command, executable)
         self._apply_options = get_apply_options(self._client.version.major)
+
+    @property
+    def uses_secrets(self) -> bool:
+        return os.environ.get("HELM_DRIVER", "") in ("", "secret", "secrets")
 
     @repeated
     def release(self, name: str, namespace: str) -> HelmRelease | None:

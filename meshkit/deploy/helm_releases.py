@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -24,9 +23,6 @@ from meshkit.model.deletions import Deletion
 
 MARK = "meshkit "
 """The start of a Helm release's description if meshkit installed the release."""
-
-SECRET_DRIVERS = ("", "secret", "secrets")
-"""The values of HELM_DRIVER with which Helm stores releases in Secrets."""
 
 
 @dataclass(frozen=True)
@@ -71,9 +67,8 @@ def _read_release(session: AnySession, cluster: Cluster, name: str) -> HelmRelea
     last = max(revisions, key=lambda metadata: int(metadata["labels"]["version"]), default=None)
     if last and (description := get_release_description(last)) is not None:
         return HelmRelease(last["labels"]["status"], int(last["labels"]["version"]), description)
-    if not revisions and os.environ.get("HELM_DRIVER", "") in SECRET_DRIVERS:
-        return None
-    return session.helm(cluster.name).release(name, cluster.namespace)
+    helm = session.helm(cluster.name)
+    return helm.release(name, cluster.namespace) if revisions or not helm.uses_secrets else None
 
 
 def find_change(

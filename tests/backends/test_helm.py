@@ -56,6 +56,12 @@ def test_invalid_helm_is_usage_error(tmp_path: Path, body: str, says: str) -> No
     assert caught.value.hint
 
 
+@pytest.mark.parametrize(("driver", "expected"), [("", True), ("secret", True), ("configmap", False), ("sql", False)])
+def test_driver_decides_whether_releases_are_secrets(tmp_path, monkeypatch, driver, expected):
+    monkeypatch.setenv("HELM_DRIVER", driver)
+    assert helm(tmp_path, "").uses_secrets is expected
+
+
 def test_release_returns_current_revision(tmp_path: Path) -> None:
     found = helm(tmp_path, f"cat <<'END'\n{STATUS % 'deployed'}\nEND\n").release("consul", "consul")
     assert found is not None

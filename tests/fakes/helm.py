@@ -38,6 +38,7 @@ class FakeHelm:
 
     def __init__(self, cluster: FakeCluster, waits_for: Condition = nothing, *, polls: int = 0) -> None:
         self.cluster = cluster
+        self.uses_secrets = False  # it stores releases in the fake cluster, like another of Helm's drivers
         self.polls = polls
         self.fails_with = ""
         self.refuses = ""

@@ -139,4 +139,4 @@ def test_auto_mode_gets_command_for_its_storage_class(world: FakeFederation, eks
     manifest, *command = shlex.split(raised.value.hint.partition(": echo ")[2])
     assert command == ["|", "kubectl", "--context", "eks", "create", "-f", "-"]
     assert eks.create(json.loads(manifest))["provisioner"] == "ebs.csi.eks.amazonaws.com"
-    assert preflight.plan(world.context()) == ()
+    assert {change.action for change in preflight.plan(world.context())} == {"verify"}

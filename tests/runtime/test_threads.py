@@ -17,6 +17,7 @@ from meshkit.runtime import threads
 SOURCE = Path(threads.__file__).parents[1]
 STORES_EXCEPTIONS = {"ThreadPoolExecutor", "ProcessPoolExecutor", "Future", "ensure_future", "create_task"}
 READ_RESULTS = {
+    "lab/traffic/api_path.py": "asyncio logs the exception of a task that has no references left",
     "runtime/threads.py": "the pool reads all futures",
     "backends/helm_command.py": "it reads its only future, and asyncio logs a task's unread exception",
     "fleet/lazy_values.py": "each caller reads the future",

@@ -33,6 +33,10 @@ class InstalledChart:
 class Helm(Protocol):
     """A Helm client for one cluster."""
 
+    @property
+    def uses_secrets(self) -> bool:
+        """Return whether Helm stores releases in Secrets, so that a release without Secrets doesn't exist."""
+
     @reads
     def release(self, name: str, namespace: str) -> HelmRelease | None:
         """Return a release's current revision, or None if the release does not exist."""
