@@ -18,8 +18,8 @@ jobs:
           - --area lowest
           - --area federate
           - --area operations
-          - --area expose
           - --area laptop
+          - --area expose
           - --area verdict
           - --area databases
           - --area deploy

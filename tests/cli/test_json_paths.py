@@ -16,6 +16,7 @@ import pytest
 from compatibility import surface
 from fakes import dns, evidence, installations
 from fakes.federation import FakeFederation
+from meshkit.backends.base.kube import Ref
 from meshkit.trace.mesh.collect import gather
 from meshkit.trace.mesh.evidence import Rule
 
@@ -73,6 +74,9 @@ def test_fields_keep_their_paths(
         rule = {"rule": Rule("deny", "frontend", "backend")}
         denied = evidence.closed(evidence.with_views(evidence.healthy(), rule, rule))
         monkeypatch.setattr(gather.Trace, "__call__", lambda _: denied)
+    if command == "status":
+        # Without a problem, the output lacks the fields of problems.
+        world.clusters["eks"].remove(Ref("Secret", "meshkit-gossip", "consul"))
     if command == "check --deep":
         world.clusters["eks"].agents.answers = lambda: iter([])
     check_paths(meshkit, command)
