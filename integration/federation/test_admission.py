@@ -57,6 +57,30 @@ def test_quota_must_have_room_for_all_pods(unfederated: Mesh, target: str) -> No
     assert "need room for one more pod" in said
 
 
+@pytest.mark.parametrize(
+    ("limit", "what"),
+    [
+        ("services.loadbalancers=0", "service/meshkit-mesh-gateway"),
+        ("requests.storage=1Mi", "persistentvolumeclaim/data-"),
+        ("requests.storage=25Gi", "the 3 new volume claims together"),
+        ("persistentvolumeclaims=2", "the 3 new volume claims together"),
+    ],
+)
+def test_quota_must_have_room_for_other_objects(unfederated: Mesh, target: str, limit: str, what: str) -> None:
+    lab = unfederated.lab
+    context = unfederated.names[1]
+    lab.kubectl(context, "create", "namespace", target)
+    lab.kubectl(context, "-n", target, "create", "quota", "small", f"--hard={limit}")
+    read = ("-n", target, "get", "resourcequota", "small", "-o", "jsonpath={.status.used}")
+    wait_for(lambda: bool(lab.kubectl(context, *read)), "the quota's status")
+
+    code, said = federate(unfederated, target, "--servers", "3")
+
+    assert code != 0
+    assert f"{context}: namespace {target} refuses {what}" in said
+    assert "exceeded quota: small" in said
+
+
 def test_policy_for_pods_applies_in_new_namespace(unfederated: Mesh, target: str, cleanup: Cleanup) -> None:
     lab = unfederated.lab
     context = unfederated.names[0]

@@ -22,6 +22,8 @@ WORST_FIRST: tuple[Verdict, ...] = ("fail", "skip", "warn")
 MAX_SHOWN = 5
 """The number of violations that a text names."""
 
+UNREADABLE_HINT = "check your VPN, credentials and kubeconfig: {kubectl} get pods"
+
 
 @dataclass(frozen=True)
 class Violation:
@@ -59,6 +61,11 @@ class Check(Generic[S_contra]):
     on_failure: Verdict = "fail"
     codes: frozenset[str] = frozenset()
     applies: Callable[[S_contra], bool] = lambda _: True
+
+
+def create_unreadable(datacenter: str, text: str) -> Violation:
+    """Return the violation for optional data that could not be read. The check's own hint doesn't apply."""
+    return Violation(datacenter, f"{datacenter}: {text}", hint=UNREADABLE_HINT)
 
 
 def run(state: S, checks: Sequence[Check[S]]) -> tuple[CheckResult, ...]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.checks.check import Check, Violation
+from meshkit.checks.check import UNREADABLE_HINT, Check, Violation, create_unreadable
 from meshkit.model.clocks import find_skew
 from meshkit.model.federation import FederationState
 
@@ -19,14 +19,18 @@ def _find_skew(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_drift(state: FederationState) -> Iterator[Violation]:
-    return (Violation(dc.name, f"{dc.name}: {difference}") for dc in state.datacenters for difference in dc.drift)
+    for dc in state.datacenters:
+        if dc.drift_error:
+            yield create_unreadable(dc.name, dc.drift_error)
+        for difference in dc.drift:
+            yield Violation(dc.name, f"{dc.name}: {difference}")
 
 
 REACHABLE = Check(
     code="api_server_unreachable",
     category="clusters",
     fact="all API servers are reachable",
-    hint="check your VPN, credentials and kubeconfig: {kubectl} get pods",
+    hint=UNREADABLE_HINT,
     find_violations=_find_unreachable,
     needs="nothing",
     codes=frozenset({"cluster_unreachable"}),

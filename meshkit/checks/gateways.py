@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.checks.check import Check, Violation
+from meshkit.checks.check import Check, Violation, create_unreadable
 from meshkit.model.federation import FederationState, host_port
 
 
@@ -56,7 +56,11 @@ def _find_exposed(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_refusals(state: FederationState) -> Iterator[Violation]:
-    return (Violation(dc.name, f"{dc.name}: {text}") for dc in state.datacenters for text in dc.gateway.refusals)
+    for dc in state.datacenters:
+        if error := dc.gateway.counters_error:
+            yield create_unreadable(dc.name, f"can't read the counters of the mesh gateways: {error}")
+        for text in dc.gateway.refusals:
+            yield Violation(dc.name, f"{dc.name}: {text}")
 
 
 EXPOSURE = Check(

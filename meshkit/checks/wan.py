@@ -63,7 +63,7 @@ def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_broken_links(state: FederationState) -> Iterator[Violation]:
-    for link in (each for each in state.links if not each.healthy):
+    for link in (each for each in state.links if each.is_known and not each.healthy):
         text = f"{link.source} to {link.target}: {link.reason}"
         yield Violation(link.source, text, hint=_create_hint(state, link.source, link.target))
 

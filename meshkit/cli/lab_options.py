@@ -36,7 +36,7 @@ class LinkOptions:
 
         return wan.LinkChange(
             delay_s=None if self.delay is None else wan.parse_delay(self.delay),
-            jitter_s=None if self.jitter is None else wan.parse_delay(self.jitter),
+            jitter_s=None if self.jitter is None else wan.parse_delay(self.jitter, "--jitter"),
             loss=None if self.loss is None else wan.parse_loss(self.loss),
             mtu=None if self.mtu is None else wan.parse_mtu(self.mtu),
             rate=None if self.rate is None else wan.parse_rate(self.rate),
@@ -104,7 +104,7 @@ class TrafficOptions:
             openings=openings,
             load_balancer_delay_s=delay_s,
             routed_pods=self.routed_pods,
-            api_delay_s=None if self.api_delay is None else wan.parse_delay(self.api_delay),
+            api_delay_s=None if self.api_delay is None else wan.parse_delay(self.api_delay, "--api-delay"),
             api_drop_every=self.api_drop_every,
             api_cut_every_s=None if cuts is None else duration.parse_option("--api-cut-every", cuts, 0, MAX_DURATION_S),
         )

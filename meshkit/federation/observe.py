@@ -46,16 +46,16 @@ def observe(context: Context, find_drift: Drift = lambda _: ()) -> FederationSta
     """Return the state of the federation. ``find_drift`` returns a datacenter's differences from the desired state."""
     datacenters = context.federation.datacenters
     # Drift also depends on other clusters. If one is unreachable, this must not delay the rest.
-    calls: dict[tuple[str, str], Call] = {
-        ("drift", dc.name): partial(_find_drift, dc, find_drift) for dc in datacenters
-    }
+    calls: dict[tuple[str, str], Call] = {("drift", dc.name): partial(find_drift, dc) for dc in datacenters}
     calls |= {
         ("state", dc.name): partial(_try_datacenter, context, dc, neighbor)
         for dc, neighbor in find_neighbors(datacenters)
     }
-    results, _ = call_all(calls)
-    read = (results["state", dc.name] for dc in datacenters)
-    found = tuple(state if state.error else replace(state, drift=results["drift", state.name]) for state in read)
+    results, errors = call_all(calls)
+    found = tuple(
+        _add_drift(results["state", dc.name], results.get(("drift", dc.name), ()), errors.get(("drift", dc.name)))
+        for dc in datacenters
+    )
     return FederationState(context.federation.name, context.clock.now(), found, tuple(find_links(found)))
 
 
@@ -71,7 +71,8 @@ def find_links(states: Sequence[DatacenterState]) -> Iterator[LinkState]:
     """Yield the link from each datacenter to each other datacenter, with the reason if the link is broken."""
     for source, target in permutations(states, 2):
         reason = find_link_problem(source, target)
-        yield LinkState(source.name, target.name, healthy=not reason, reason=reason)
+        is_known = not source.error and not target.error
+        yield LinkState(source.name, target.name, healthy=not reason, reason=reason, is_known=is_known)
 
 
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
@@ -102,12 +103,13 @@ def _try_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
         return create_unreadable_state(dc, error.message)
 
 
-def _find_drift(dc: Datacenter, find_drift: Drift) -> tuple[str, ...]:
-    """Return the differences from the desired state, or the error if the comparison fails."""
-    try:
-        return find_drift(dc)
-    except MeshkitError as error:
-        return (f"can't compare the cluster with the desired state: {error.text}",)
+def _add_drift(state: DatacenterState, drift: tuple[str, ...], error: MeshkitError | None) -> DatacenterState:
+    """Return a state with the result of the comparison, unless its whole cluster can't be read."""
+    if state.error:
+        return state
+    if error:
+        return replace(state, drift_error=f"can't compare the cluster with the desired state: {error.text}")
+    return replace(state, drift=drift)
 
 
 def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:

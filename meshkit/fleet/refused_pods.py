@@ -22,10 +22,14 @@ WORKLOADS = {"StatefulSet": "StatefulSet", "ReplicaSet": "Deployment", "Job": "J
 """Kinds of workloads, by the kind of the object that creates their pods."""
 
 FINAL_ANSWERS = (
-    (("exceeded quota", "failed quota"), "change the quota, or the pods' resources: {kubectl} describe resourcequota"),
+    (("exceeded quota", "failed quota"), "raise the quota, or request less: {kubectl} describe resourcequota"),
     (
         ("usage per Container", "usage per Pod", "ratio per Container", "ratio per Pod"),
         "change the LimitRange, or the pods' resources: {kubectl} describe limitrange",
+    ),
+    (
+        ("usage per PersistentVolumeClaim",),
+        "change the LimitRange, or the volume's size: {kubectl} describe limitrange",
     ),
     (("violates PodSecurity",), "change the Pod Security label: {kubectl} get namespace {namespace} --show-labels"),
     (

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from meshkit.backends.base.kube import Kube
@@ -18,13 +18,21 @@ from meshkit.kubernetes import is_ready
 from meshkit.model.federation import Datacenter, DatacenterState
 
 
-def read_all(context: Context) -> dict[str, tuple[str, ...]]:
+@dataclass(frozen=True)
+class Refusals:
+    """A text for each kind of refusal in a ready gateway pod, and why the other counters can't be read."""
+
+    texts: tuple[str, ...]
+    error: str = ""
+
+
+def read_all(context: Context) -> dict[str, Refusals]:
     """Return the results of ``read`` by datacenter."""
     return context.each(partial(read, context))
 
 
-def read(context: Context, dc: Datacenter) -> tuple[str, ...]:
-    """Return a text for each kind of refusal in a ready gateway pod, or for an error."""
+def read(context: Context, dc: Datacenter) -> Refusals:
+    """Return what a datacenter's gateways have refused."""
     texts = []
     try:
         kube = context.kube[dc.name]
@@ -32,14 +40,18 @@ def read(context: Context, dc: Datacenter) -> tuple[str, ...]:
             name = pod["metadata"]["name"]
             if is_ready(pod) and not pod["metadata"].get("deletionTimestamp"):
                 texts += [f"since its start, {name} has {text}" for text in _read_refusals(kube, dc, name)]
-    except (MeshkitError, ValueError) as error:
-        texts.append(f"can't read the counters of the mesh gateways: {error}")
-    return tuple(texts)
+    except MeshkitError as error:
+        return Refusals(tuple(texts), error.text)
+    except ValueError as error:
+        return Refusals(tuple(texts), str(error))
+    return Refusals(tuple(texts))
 
 
-def add(dc: DatacenterState, refusals: tuple[str, ...]) -> DatacenterState:
+def add(dc: DatacenterState, refusals: Refusals) -> DatacenterState:
     """Return a datacenter's state with these refusals, unless its whole cluster can't be read."""
-    return dc if dc.error else replace(dc, gateway=replace(dc.gateway, refusals=refusals))
+    if dc.error:
+        return dc
+    return replace(dc, gateway=replace(dc.gateway, refusals=refusals.texts, counters_error=refusals.error))
 
 
 def _read_refusals(kube: Kube, dc: Datacenter, pod: str) -> Iterator[str]:

@@ -167,7 +167,9 @@ class GatewayState:
     exposed_at: str = ""
     """A public address of the load balancer, if the gateways must be internal."""
     refusals: tuple[str, ...] = ()
-    """What the pods have refused at their limits, or why their counters can't be read."""
+    """What the pods have refused at their limits."""
+    counters_error: str = ""
+    """Why the pods' counters can't be read."""
 
 
 @dataclass(frozen=True)
@@ -267,6 +269,8 @@ class DatacenterState:
     certificates: tuple[CertificateState, ...] = ()
     consul: ConsulState | None = None
     drift: tuple[str, ...] = ()
+    drift_error: str = ""
+    """Why the cluster can't be compared with the desired state."""
     error: str = ""
     consul_error: str = ""
     programs: tuple[ProgramState, ...] = ()
@@ -284,6 +288,8 @@ class LinkState:
     target: str
     healthy: bool
     reason: str = ""
+    is_known: bool = True
+    """False if an API server is unreachable, so that the link may work although it doesn't count as healthy."""
 
 
 Verdict = Literal["pass", "warn", "fail", "skip"]

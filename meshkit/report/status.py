@@ -11,6 +11,7 @@ from meshkit.model.federation import (
     CertificateState,
     DatacenterState,
     FederationState,
+    LinkState,
     Problem,
     ProgramState,
     host_port,
@@ -51,7 +52,13 @@ def as_json(seen: FederationState) -> dict[str, Any]:
         "seen_at": format_time(seen.seen_at.timestamp()),
         "datacenters": [_datacenter(dc) for dc in seen.datacenters],
         "links": [
-            {"from": link.source, "to": link.target, "healthy": link.healthy, "reason": link.reason}
+            {
+                "from": link.source,
+                "to": link.target,
+                "healthy": link.healthy,
+                "known": link.is_known,
+                "reason": link.reason,
+            }
             for link in seen.links
         ],
         "unfinished_rotations": list(seen.unfinished_rotations),
@@ -78,8 +85,14 @@ def as_tables(seen: FederationState) -> Iterator[Table]:
     yield COLUMNS, [_row(dc) for dc in seen.datacenters]
     shown = seen.links if len(seen.links) <= MAX_LINKS else [link for link in seen.links if not link.healthy]
     if shown:
-        rows = [(link.source, link.target, "healthy" if link.healthy else "broken", link.reason) for link in shown]
+        rows = [(link.source, link.target, _describe_link(link), link.reason) for link in shown]
         yield ("from", "to", "link", "reason"), rows
+
+
+def _describe_link(link: LinkState) -> str:
+    if not link.is_known:
+        return "unknown"
+    return "healthy" if link.healthy else "broken"
 
 
 def remarks(seen: FederationState) -> Iterator[str]:
@@ -182,7 +195,7 @@ def _datacenter(dc: DatacenterState) -> dict[str, Any]:
             "desired": dc.gateway.desired,
         },
         "certificates": [_certificate(certificate) for certificate in dc.certificates],
-        "drift": list(dc.drift),
+        "drift": [dc.drift_error] if dc.drift_error else list(dc.drift),
         "programs": [_program(program) for program in dc.programs],
         "lost_nodes": [_lost_node(node) for node in dc.lost_nodes],
         "error": dc.error or dc.consul_error,

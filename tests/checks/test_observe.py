@@ -12,6 +12,7 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.backends.base.kube import Ref
+from meshkit.checks import check, wan
 from meshkit.consul.names import SERVER_CERT
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
@@ -91,8 +92,8 @@ def test_observe_reports_drift_as_unknown_if_helm_fails(mesh: FakeFederation) ->
     seen = observe(mesh.context(), no_helm)
     assert is_healthy(seen)
     assert [dc.error for dc in seen.datacenters] == ["", ""]
-    assert [dc.drift for dc in seen.datacenters] == [
-        ("can't compare the cluster with the desired state: helm did not answer within 60 s",)
+    assert [dc.drift_error for dc in seen.datacenters] == [
+        "can't compare the cluster with the desired state: helm did not answer within 60 s"
     ] * 2
 
 
@@ -240,3 +241,10 @@ def test_observe_validates_certificates_by_clock_of_cluster(mesh: FakeFederation
     for cluster in mesh.clusters.values():
         cluster.skew_s = -400 * 86_400
     assert [c.faults for dc in observe(mesh.context()).datacenters for c in dc.certificates if c.faults] == []
+
+
+def test_link_of_unreachable_cluster_is_unknown_instead_of_broken(mesh: FakeFederation) -> None:
+    mesh.clusters["eks"].faults.unreachable = True
+    seen = observe(mesh.context())
+    assert [(link.healthy, link.is_known) for link in seen.links] == [(False, False)] * 2
+    assert {result.verdict for result in check.run(seen, wan.CHECKS)} == {"skip"}

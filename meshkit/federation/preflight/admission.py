@@ -1,4 +1,4 @@
-"""Send the workloads of changed releases and their pods through server-side dry runs.
+"""Send changed workloads with their pods and volume claims, and the load balancer, through server-side dry runs.
 
 Quotas, LimitRanges and admission policies then fail before meshkit creates a load balancer. A dry run needs the
 namespace, because another one has other rules. So ``plan`` tests existing namespaces, and ``act`` creates the others.
@@ -16,6 +16,7 @@ from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import CombinedError, ConflictError, ForbiddenError, MeshkitError, UnreachableError
 from meshkit.events import Note
+from meshkit.federation import manifests
 from meshkit.federation.context import Context
 from meshkit.federation.install import releases
 from meshkit.federation.preflight import admission_objects, chart_values, network
@@ -98,13 +99,21 @@ def _test_datacenter(context: Context, dc: Datacenter, addresses: Mapping[str, s
     if not workloads:
         return []
     kube = context.kube[dc.name]
-    accounts, pods, quotas = call_together(
+    accounts, claims, pods, quotas = call_together(
         partial(kube.list_metadata, "ServiceAccount", dc.namespace),
+        partial(kube.list_metadata, admission_objects.CLAIM, dc.namespace),
         partial(kube.list, "Pod", dc.namespace),
         partial(_list_quotas, kube, dc.namespace),
     )
     test = _DryRun(context, dc, accounts=frozenset(each["name"] for each in accounts))
-    refusals = test.find_refusals(workloads)
+    names = {each["name"] for each in claims}
+    new_claims = [claim for each in workloads for claim in admission_objects.create_claims(each, names)]
+    of_workloads, of_claims, of_service = call_together(
+        partial(test.find_refusals, workloads),
+        partial(test.find_claim_refusals, new_claims, quotas),
+        test.find_service_refusals,
+    )
+    refusals = [*of_workloads, *of_claims, *of_service]
     # Ending pods still count toward quotas, so only the rollout can show whether the room is enough.
     if quotas and not refusals and not any(map(refused_pods.is_ending, pods)):
         refusals = test.find_lack_of_room(workloads, quotas)
@@ -125,14 +134,14 @@ def _list_workloads(context: Context, dc: Datacenter, release: ReleaseSpec) -> l
         rendered = context.helm(dc.name).template(release.name, dc.namespace, release.chart, release.values)
     except MeshkitError as error:
         raise chart_values.create_chart_error(dc, error) from error
-    manifests = admission_objects.select_workloads(rendered, release.name, dc.namespace)
+    selected = admission_objects.select_workloads(rendered, release.name, dc.namespace)
 
     def compare(manifest: Manifest) -> Workload:
         if manifest["kind"] == "Job":  # Helm creates a hook again each time
             return Workload(manifest)
         return Workload(manifest, context.kube[dc.name].get(admission_objects.get_ref(manifest)))
 
-    return [each for each in call_each(compare, manifests, limit=REQUESTS_AT_ONCE) if each.is_changed]
+    return [each for each in call_each(compare, selected, limit=REQUESTS_AT_ONCE) if each.is_changed]
 
 
 def _list_quotas(kube: Kube, namespace: str) -> Sequence[Manifest]:
@@ -163,6 +172,29 @@ class _DryRun:
             refusals.append(self._evaluate_workload(workload, own) or self._evaluate_pod(workload, of_pod))
         return list(filter(None, refusals))
 
+    def find_claim_refusals(self, claims: Sequence[Manifest], quotas: Sequence[Manifest]) -> list[_Refusal]:
+        """Return a refusal of the first new volume claim, or of all of them together."""
+        if not claims:
+            return []
+        answer = self._send(claims[0])
+        if refused_pods.find_hint(answer, self.dc):
+            return [self._create_refusal(str(admission_objects.get_ref(claims[0])), answer)]
+        if not quotas or len(claims) == 1:
+            return []
+        answer = self._send(admission_objects.combine_claims(claims))
+        if EXCEEDED not in answer:
+            answer = next(_find_exceeded_counts("persistentvolumeclaims", len(claims), quotas), "")
+        return [self._create_refusal(f"the {len(claims)} new volume claims together", answer)] if answer else []
+
+    def find_service_refusals(self) -> list[_Refusal]:
+        """Return a refusal of the gateways' load balancer, unless it exists."""
+        service = manifests.create_gateway_service(self.dc, None)
+        ref = admission_objects.get_ref(service)
+        if self.context.kube[self.dc.name].get(ref):
+            return []
+        answer = self._send(service)
+        return [self._create_refusal(str(ref), answer)] if refused_pods.find_hint(answer, self.dc) else []
+
     def find_lack_of_room(self, workloads: Sequence[Workload], quotas: Sequence[Manifest]) -> list[_Refusal]:
         """Return a refusal if the quotas have no room for all new pods, and for the extra pod of each rollout."""
         added = [each for each in workloads for _ in range(each.added)]
@@ -183,7 +215,7 @@ class _DryRun:
         for pod in admission_objects.create_combined_pods(pods, self.accounts):
             if EXCEEDED in (answer := self._send(pod)):
                 return _PREFIX.sub("", answer, count=1)
-        return next(_find_exceeded_counts(len(pods), quotas), "") if pods else ""
+        return next(_find_exceeded_counts("pods", len(pods), quotas), "") if pods else ""
 
     def _evaluate_workload(self, workload: Workload, answer: str) -> _Refusal | None:
         if EXCEEDED in answer and (workload.existing or workload.ref.kind == "Job"):  # the quota may already count it
@@ -222,12 +254,12 @@ class _DryRun:
         return ""
 
 
-def _find_exceeded_counts(count: int, quotas: Sequence[Manifest]) -> Iterator[str]:
-    """Yield a text like the API server's for each quota that admits fewer further pods. A dry run counts only one."""
+def _find_exceeded_counts(resource: str, count: int, quotas: Sequence[Manifest]) -> Iterator[str]:
+    """Yield a text like the API server's for each quota that admits fewer further objects. A dry run counts one."""
     for quota in quotas:
         if get_value(quota, "spec.scopes") or get_value(quota, "spec.scopeSelector"):
             continue
-        for key in ("pods", "count/pods"):
+        for key in (resource, f"count/{resource}"):
             hard = str((get_value(quota, "status.hard") or {}).get(key, ""))
             used = str((get_value(quota, "status.used") or {}).get(key, ""))
             if hard.isdigit() and used.isdigit() and int(used) + count > int(hard):

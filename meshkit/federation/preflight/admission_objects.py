@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
@@ -19,6 +20,8 @@ OWNERS = {"StatefulSet": "StatefulSet", "Deployment": "ReplicaSet", "Job": "Job"
 """The kinds of the objects that own pods, by the kind of the workload."""
 
 DEFAULT_ACCOUNT = "default"
+CLAIM = "PersistentVolumeClaim"
+MIB = 2**20
 
 
 @dataclass(frozen=True)
@@ -51,21 +54,22 @@ class Workload:
     @property
     def added(self) -> int:
         """Return the number of pods that the workload lacks. Jobs don't count, because their pods soon end."""
-        return 0 if self.ref.kind == "Job" else max(self._replicas - self._running, 0)
+        return 0 if self.ref.kind == "Job" else max(self.replicas - self._running, 0)
 
     @property
     def surges(self) -> bool:
         """Return whether the rollout needs one more pod, because it can't stop an old pod first."""
-        if self.ref.kind != "Deployment" or not 0 < self._running <= self._replicas or not self._is_replaced:
+        if self.ref.kind != "Deployment" or not 0 < self._running <= self.replicas or not self._is_replaced:
             return False
         strategy = self.manifest["spec"].get("strategy") or {}
         # The default of 25% is rounded down, so four replicas are the first to allow an unavailable pod.
         unavailable = get_value(strategy, "rollingUpdate.maxUnavailable")
-        can_stop_first = self._replicas // 4 > 0 if unavailable is None else unavailable not in (0, "0%")
+        can_stop_first = self.replicas // 4 > 0 if unavailable is None else unavailable not in (0, "0%")
         return strategy.get("type") != "Recreate" and not can_stop_first
 
     @property
-    def _replicas(self) -> int:
+    def replicas(self) -> int:
+        """Return the wanted number of pods."""
         return int(self.manifest["spec"].get("replicas", 1))
 
     @property
@@ -142,6 +146,25 @@ def create_combined_pods(workloads: Sequence[Workload], accounts: Collection[str
         ]
         pods.append(merge(pod, {"spec": {"containers": [*pod["spec"]["containers"], *renamed]}}))
     return pods
+
+
+def create_claims(workload: Workload, existing: Collection[str]) -> list[Manifest]:
+    """Return the volume claims that a StatefulSet's controller creates, without those whose names exist."""
+    ref = workload.ref
+    claims = []
+    for template in workload.manifest["spec"].get("volumeClaimTemplates") or ():
+        for number in range(workload.replicas):
+            name = f"{template['metadata']['name']}-{ref.name}-{number}"
+            if name not in existing:
+                metadata = template["metadata"] | {"name": name, "namespace": ref.namespace}
+                claims.append({"apiVersion": "v1", "kind": CLAIM, "metadata": metadata, "spec": template["spec"]})
+    return claims
+
+
+def combine_claims(claims: Sequence[Manifest]) -> Manifest:
+    """Return one claim for the storage of all these claims, because dry runs don't add up in a quota."""
+    total = sum(parse_quantity(get_value(claim, "spec.resources.requests.storage")) for claim in claims)
+    return merge(claims[0], {"spec": {"resources": {"requests": {"storage": f"{math.ceil(total / MIB)}Mi"}}}})
 
 
 def _has_other_resources(wanted: Manifest, existing: Manifest) -> bool:

@@ -51,12 +51,16 @@ class LinkChange:
         return replace(link, **parts)
 
 
-def parse_delay(text: str) -> float:
+def parse_delay(text: str, option: str = "--delay") -> float:
     """Return a delay such as ``35ms`` in seconds, or raise UsageError."""
+    if text.strip() == "0":
+        return 0.0
     match = re.fullmatch(r"(\d+(?:\.\d+)?)(us|ms|s)", text.strip())
     seconds = float(match[1]) * UNITS[match[2]] if match else -1.0
     if not 0 <= seconds <= DELAY_MAXIMUM_S:
-        raise UsageError(f"invalid delay: {text!r}", hint="use a number with a unit, up to 10s: 500us, 35ms or 0.2s")
+        raise UsageError(
+            f"{option}: invalid delay: {text!r}", hint="use a number with a unit, up to 10s: 500us, 35ms or 0.2s"
+        )
     return seconds
 
 

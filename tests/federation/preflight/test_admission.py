@@ -68,6 +68,25 @@ def test_policy_fails_before_load_balancers(world: FakeFederation, name: str, ki
     assert [cluster.list("Service", "consul") for cluster in world.clusters.values()] == [[], []]
 
 
+def test_only_missing_claims_are_tested() -> None:
+    template = {"metadata": {"name": "data"}, "spec": {"resources": {"requests": {"storage": "10Gi"}}}}
+    spec = {"replicas": 3, "volumeClaimTemplates": [template]}
+    servers = {"kind": "StatefulSet", "metadata": {"name": "server", "namespace": "consul"}, "spec": spec}
+
+    claims = admission_objects.create_claims(admission_objects.Workload(servers), {"data-server-0"})
+
+    assert [claim["metadata"]["name"] for claim in claims] == ["data-server-1", "data-server-2"]
+    assert admission_objects.combine_claims(claims)["spec"]["resources"]["requests"] == {"storage": "20480Mi"}
+
+
+def test_quota_for_load_balancers_fails_before_the_first_one(world: FakeFederation) -> None:
+    world.clusters["eks"].validators.append(refuse("Service", "exceeded quota: small"))
+    with pytest.raises(MeshkitError, match="refuses service/meshkit-mesh-gateway: exceeded quota: small") as raised:
+        runner.run(world.context())
+    assert raised.value.hint.endswith("describe resourcequota")
+    assert [cluster.list("Service", "consul") for cluster in world.clusters.values()] == [[], []]
+
+
 def test_plan_creates_no_namespace(world: FakeFederation) -> None:
     assert [(change.action, change.datacenter) for change in admission.plan(world.context())] == [("verify", "aks")]
     assert world.clusters["aks"].find(Ref("Namespace", "consul")) is None
