@@ -12,6 +12,7 @@ from fakes.clock import START
 from meshkit.checks import check
 from meshkit.checks.catalog import CONVERGENCE, FEDERATION_CHECKS
 from meshkit.consul.names import SERVER_CERT
+from meshkit.health.gateway_limits import Refusals
 from meshkit.health.gateway_limits import add as add_refusals
 from meshkit.model.federation import (
     CertificateState,
@@ -216,7 +217,9 @@ BROKEN = {
         "api fails over to eks, but does not run there; api fails over to the unknown datacenter gke",
     ),
     "gateway_limit_reached": (
-        lambda s: replace(s, datacenters=tuple(add_refusals(dc, ("it has refused",)) for dc in s.datacenters)),
+        lambda s: replace(
+            s, datacenters=tuple(add_refusals(dc, Refusals(("it has refused",))) for dc in s.datacenters)
+        ),
         "warn",
         "aks: it has refused; eks: it has refused",
     ),

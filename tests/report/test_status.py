@@ -66,7 +66,13 @@ def test_json_keys() -> None:
         assert dc.keys() >= {"name", "context", "primary", "servers", "gateway", "certificates"}
         assert "address" in dc["gateway"]
     assert found["datacenters"][0]["certificates"][0]["not_after"] == "2026-10-28T12:00:00Z"
-    assert found["links"][0] == {"from": "aks", "to": "eks", "healthy": False, "reason": "eks: no answer"}
+    assert found["links"][0] == {
+        "from": "aks",
+        "to": "eks",
+        "healthy": False,
+        "known": True,
+        "reason": "eks: no answer",
+    }
 
 
 @pytest.mark.parametrize(
