@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import tempfile
-import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
-from typing import Any, Self, cast
 
 from meshkit.backends import name_resolution
 from meshkit.backends.base.consul import Consul
@@ -16,7 +14,6 @@ from meshkit.backends.base.kube import Kube, Manifest
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.consul import ConsulClient
 from meshkit.consul.names import HTTPS_PORT, SERVER_SELECTOR
-from meshkit.errors import UnreachableError
 from meshkit.events import Observer, ignore
 from meshkit.federation import consul_access
 from meshkit.federation.context import Context
@@ -26,6 +23,7 @@ from meshkit.federation.state.state_directory import State
 from meshkit.fleet import clients
 from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.lost_pods import NodeStates
+from meshkit.fleet.wrappers.composition import GuardedKubes, Guards, connect_on_use
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter, Federation
 
@@ -49,8 +47,8 @@ def connect_permanently(federation: Federation, state: State, timeout_s: float) 
     kube = clients.open_on_use(federation.datacenters)
     with ExitStack() as stack:
         consuls = _ConsulConnections(federation, state, kube, stack)
-        reconnecting = Once(lambda name: stack.enter_context(_ReconnectingConsul(consuls, name)))
-        yield replace(consuls.create_context(ignore, timeout_s), consul=cast("Callable[[str], Consul]", reconnecting))
+        reconnecting = Once(lambda name: connect_on_use(partial(consuls.open, name), stack))
+        yield replace(consuls.create_context(ignore, timeout_s), consul=reconnecting)
 
 
 class _ConsulConnections:
@@ -62,7 +60,7 @@ class _ConsulConnections:
         self._state = state
         self._clock = SystemClock()
         self._nodes = NodeStates(self._clock, is_mesh_pod)
-        self._kube = clients.watch_nodes(kube, self._nodes)
+        self._kube = GuardedKubes(kube, Guards(nodes=self._nodes))
         self._stack = stack
         self._read_remote = Once(lambda: consul_access.read_credentials(state, federation, kube))
         self._open = Once(lambda name, _: self.open(name))
@@ -124,44 +122,6 @@ class _ConsulConnections:
         client = ConsulClient(dc.name, port, held.token.reveal(), ca_file)
         stack.callback(client.close)
         return client
-
-
-class _ReconnectingConsul:
-    """A Consul client that connects on first use, and again after its server could not be reached."""
-
-    def __init__(self, connections: _ConsulConnections, name: str) -> None:
-        self._connections = connections
-        self._name = name
-        self._lock = threading.Lock()
-        self._client: Consul | None = None
-        self._stack = ExitStack()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        if self._lock.acquire(timeout=0.1):  # another thread may be connecting, which takes seconds
-            self._lock.release()
-            self._close(self._client)
-
-    def __getattr__(self, method: str) -> Callable[..., Any]:
-        def call(*arguments: Any, **options: Any) -> Any:
-            with self._lock:
-                client = self._client = self._client or self._connections.open(self._name, self._stack)
-            try:
-                return getattr(client, method)(*arguments, **options)
-            except UnreachableError:
-                self._close(client)
-                raise
-
-        return call
-
-    def _close(self, client: Consul | None) -> None:
-        """Close the connection, unless another thread has replaced it."""
-        with self._lock:
-            if client is self._client:
-                self._client = None
-                self._stack.close()
 
 
 @contextmanager

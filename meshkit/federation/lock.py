@@ -6,12 +6,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from meshkit.backends.base.consul import Consul
 from meshkit.errors import MeshkitError
 from meshkit.federation import manifests, shared_state
 from meshkit.federation.context import Context
 from meshkit.federation.state.state_directory import create_conflict_error
 from meshkit.fleet.lease import Lease
+from meshkit.fleet.wrappers.composition import guard_consul
 
 
 @contextmanager
@@ -30,8 +30,8 @@ def held(context: Context, *, with_lease: bool = True) -> Iterator[Context]:
         try:
             yield replace(
                 lease.guard_session(context),
-                consul=lambda name: lease.guard(context.consul(name), Consul),
-                server=lambda name, pod: lease.guard(context.server(name, pod), Consul),
+                consul=lambda name: guard_consul(context.consul(name), lease.require),
+                server=lambda name, pod: guard_consul(context.server(name, pod), lease.require),
                 acquire_lease=lease.require,
             )
         except MeshkitError:

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
-from typing import Any, cast
 
-from meshkit.backends.base.access import is_read
 from meshkit.backends.base.clock import Clock
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Manifest
-from meshkit.errors import ElectionError, MeshkitError, UnreachableError
+from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes
+from meshkit.fleet.wrappers.composition import add_failover
 from meshkit.kubernetes import get_name, get_value, is_ready
 from meshkit.model.nodes import describe_lost
 
@@ -49,7 +47,7 @@ class Servers:
         client = self.choose(pods)
         if len(pods) == 1:
             return client
-        return cast(Consul, _FailoverConsul(self, client, _list_lost(pods)))
+        return add_failover(client, _Replacements(self, _list_lost(pods)).find)
 
     def choose(self, pods: Sequence[Manifest]) -> Consul:
         """Return the client of one server. Wait for an election if a node is lost and a majority of servers is left.
@@ -87,44 +85,25 @@ def _list_lost(pods: Sequence[Manifest]) -> frozenset[str]:
     return frozenset(get_name(pod) for pod in pods if get_lost_node(pod))
 
 
-class _FailoverConsul:
-    """A Consul client that chooses a server again if a request fails because another node is lost.
+class _Replacements:
+    """Chooses a server again after the loss of a further node. Only one thread at a time calls ``find``."""
 
-    It repeats reads. A write raises ElectionError instead, because it may or may not have been applied.
-    """
-
-    def __init__(self, servers: Servers, client: Consul, lost: frozenset[str]) -> None:
+    def __init__(self, servers: Servers, lost: frozenset[str]) -> None:
         self._servers = servers
-        self._client = client
         self._lost = lost
-        self._choices = 0
         self._next_test_s = 0.0
-        self._lock = threading.Lock()
 
-    def __getattr__(self, method: str) -> Callable[..., Any]:
-        def call(*arguments: Any, **options: Any) -> Any:
-            choices = self._choices
-            try:
-                return getattr(self._client, method)(*arguments, **options)
-            except UnreachableError as error:
-                if not self._choose_again(choices):
-                    raise
-                if not is_read(Consul, method):
-                    text = "lost a Consul server during a request"
-                    raise ElectionError(text, hint="run the command again", scope=error.scope) from error
-            return getattr(self._client, method)(*arguments, **options)
-
-        return call
-
-    def _choose_again(self, choices: int) -> bool:
-        """Return whether a server was chosen again since a request began, by this thread or by another one."""
-        with self._lock, suppress(MeshkitError):
-            if choices == self._choices and self._servers.clock.monotonic() >= self._next_test_s:
-                self._servers.doubt_nodes()
-                pods = self._servers.list_pods()
-                self._next_test_s = self._servers.clock.monotonic() + DOUBT_S
-                if _list_lost(pods) - self._lost:
-                    self._client = self._servers.choose(pods)
-                    self._choices += 1
-                self._lost = _list_lost(pods)
-        return choices != self._choices
+    def find(self) -> Consul | None:
+        """Return a new client, or None if no further server is lost or no other server responds."""
+        if self._servers.clock.monotonic() < self._next_test_s:
+            return None
+        try:
+            self._servers.doubt_nodes()
+            pods = self._servers.list_pods()
+            self._next_test_s = self._servers.clock.monotonic() + DOUBT_S
+            lost = _list_lost(pods)
+            client = self._servers.choose(pods) if lost - self._lost else None
+        except MeshkitError:
+            return None
+        self._lost = lost
+        return client

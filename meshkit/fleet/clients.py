@@ -17,11 +17,9 @@ from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Observer
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.deletion_guard import GuardedHelms, GuardedKubes, guard_kube, unwrap
 from meshkit.fleet.lazy_values import LazyMapping, Once
-from meshkit.fleet.lost_pods import NodeStates
 from meshkit.fleet.session import C, Session
-from meshkit.model.deletions import Approvals
+from meshkit.fleet.wrappers.composition import GuardedHelms, Guards, guard_kube
 from meshkit.runtime import invocation
 
 
@@ -70,11 +68,6 @@ def open_unasked(context: str) -> Kube:
     return _open_cluster(context, person=False)
 
 
-def watch_nodes(kube: Mapping[str, Kube], nodes: NodeStates) -> Mapping[str, Kube]:
-    """Return Kubernetes clients that report the pods on lost nodes as not ready."""
-    return GuardedKubes(LazyMapping(kube, lambda name: nodes.wrap(name, unwrap(kube[name]))), Approvals())
-
-
 def open_helms(clusters: Sequence[Cluster]) -> Callable[[str], Helm]:
     """Return a function that creates a cluster's Helm client on first use, with helm from PATH or from the lab."""
     contexts = {cluster.name: cluster.context for cluster in clusters}
@@ -85,7 +78,7 @@ def open_helms(clusters: Sequence[Cluster]) -> Callable[[str], Helm]:
 
         return HelmClient(contexts[name], executable=_find_helm(), kubeconfig=files)
 
-    return GuardedHelms(Once(open_helm), open_on_use(clusters), Approvals())
+    return GuardedHelms(Once(open_helm), open_on_use(clusters), Guards())
 
 
 def open_deployer(timeout_s: float) -> Deployer:
@@ -112,7 +105,7 @@ def _open_cluster(context: str, *, person: bool) -> Kube:
 
 @lru_cache(maxsize=1)
 def _share_clients(files: str, _changes: tuple[object, ...]) -> Callable[[str, bool], Kube]:
-    return Once(lambda context, person: guard_kube(KubeClient(context, files, person=person), context, Approvals()))
+    return Once(lambda context, person: guard_kube(KubeClient(context, files, person=person), context, Guards()))
 
 
 def _require_context(cluster: Cluster) -> str:

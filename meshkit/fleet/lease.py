@@ -7,7 +7,6 @@ The lease's times come from the API server, because the clocks of operators' mac
 from __future__ import annotations
 
 import getpass
-import inspect
 import os
 import socket
 import threading
@@ -15,16 +14,13 @@ import uuid
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, cast
+from typing import TypeVar
 
-from meshkit.backends.base.access import is_read
-from meshkit.backends.base.helm import Helm
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.errors import ConflictError, ForbiddenError, MeshkitError
 from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.deletion_guard import unwrap
-from meshkit.fleet.lazy_values import LazyMapping
 from meshkit.fleet.session import AnySession
+from meshkit.fleet.wrappers.composition import GuardedHelms, GuardedKubes, Guards
 from meshkit.kubernetes import MANAGED, create_namespace
 
 DURATION = timedelta(seconds=60)
@@ -32,7 +28,6 @@ DURATION = timedelta(seconds=60)
 
 RENEW_S = 10.0
 TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
-T = TypeVar("T")
 S = TypeVar("S", bound=AnySession)
 
 
@@ -59,14 +54,11 @@ class Lease:
         """Return whether the spec of a Lease names a run that has renewed it in time."""
         return bool(spec.get("holderIdentity")) and now < datetime.fromisoformat(spec["renewTime"]) + cls.duration
 
-    def guard(self, backend: T, protocol: type) -> T:
-        """Return a backend that calls ``require`` before each method, unless its protocol marks it with ``reads``."""
-        return cast(T, _Guarded(backend, protocol, self))
-
     def guard_session(self, session: S) -> S:
         """Return a session whose Kubernetes and Helm clients need the lease, in addition to its approvals."""
-        kube = LazyMapping(session.kube, lambda name: self.guard(unwrap(session.kube[name]), Kube))
-        return replace(session, kube=kube, helm=lambda name: self.guard(unwrap(session.helm(name)), Helm))
+        guards = Guards(leases=(self.require,))
+        kube = GuardedKubes(session.kube, guards)
+        return replace(session, kube=kube, helm=GuardedHelms(session.helm, kube, guards))
 
     def require(self) -> None:
         """Acquire the lease, or check that this run still holds it."""
@@ -177,29 +169,6 @@ def get_operator() -> str:
     except (KeyError, OSError):  # a container's user can have no name
         user = f"uid {os.getuid()}"
     return f"{user}@{socket.gethostname()}"
-
-
-class _Guarded:
-    """A backend whose writes need the lease."""
-
-    def __init__(self, backend: Any, protocol: type, lease: Lease) -> None:
-        self._backend = backend
-        self._protocol = protocol
-        self._lease = lease
-
-    def __getattr__(self, name: str) -> Any:
-        found = getattr(self._backend, name)
-        if not callable(found) or is_read(self._protocol, name):
-            return found
-
-        def write(*arguments: Any, **options: Any) -> Any:
-            self._lease.require()
-            # Helm reads the release first, and the machine may be suspended meanwhile.
-            if "confirm" in inspect.signature(getattr(self._protocol, name, found)).parameters:
-                options["confirm"] = self._lease.require
-            return found(*arguments, **options)
-
-        return write
 
 
 def _create_change(found: Manifest, spec: Manifest) -> Manifest:

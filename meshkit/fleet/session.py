@@ -15,9 +15,9 @@ from meshkit.events import Observer, Progress
 from meshkit.fleet.background_installs import BackgroundInstalls
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.deletion_guard import GuardedHelms, GuardedKubes, unwrap
 from meshkit.fleet.pod_problems import PLAIN_PODS, PodRules
 from meshkit.fleet.pods import PodWatcher
+from meshkit.fleet.wrappers.composition import GuardedHelms, GuardedKubes, Guards
 from meshkit.model.deletions import Approvals
 
 # Shortest and longest pause between two checks of a condition, in seconds.
@@ -65,9 +65,9 @@ class Session(Generic[C]):
     """Raise MeshkitError if waiting can't help. Each wait calls it after it has lasted for SLOW_WAIT_S."""
 
     def __post_init__(self) -> None:
-        kube = unwrap(self.kube)
-        object.__setattr__(self, "kube", GuardedKubes(kube, self.approvals))
-        object.__setattr__(self, "helm", GuardedHelms(unwrap(self.helm), kube, self.approvals))
+        guards = Guards(approvals=self.approvals)
+        object.__setattr__(self, "kube", GuardedKubes(self.kube, guards))
+        object.__setattr__(self, "helm", GuardedHelms(self.helm, self.kube, guards))
 
     def get_cluster(self, name: str) -> C:
         """Return a cluster whose name is known to be valid."""

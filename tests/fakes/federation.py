@@ -28,6 +28,7 @@ from meshkit.federation.context import Context
 from meshkit.federation.pod_rules import is_mesh_pod
 from meshkit.federation.state.state_directory import State
 from meshkit.fleet.lost_pods import NodeStates
+from meshkit.fleet.wrappers.composition import GuardedKubes, Guards
 from meshkit.model.federation import Datacenter, Federation
 
 NAMES = ("aks", "eks")
@@ -112,10 +113,11 @@ class FakeFederation:
         watch = killer.wrap if killer else _untouched
         state = state or (self.state if killer is None else _mortal(self.state, killer))
         nodes = NodeStates(self.clock, is_mesh_pod)
+        kube = {dc.name: watch(self.clusters[dc.name]) for dc in self.federation.datacenters}
         return Context(
             federation=self.federation,
             state=state,
-            kube={dc.name: nodes.wrap(dc.name, watch(self.clusters[dc.name])) for dc in self.federation.datacenters},
+            kube=GuardedKubes(kube, Guards(nodes=nodes)),
             nodes=nodes,
             helm=lambda name: watch(self.wan.helms[name]),
             consul=lambda name: watch(FakeConsul(self.wan, name, _get_management_token(state))),

@@ -11,6 +11,7 @@ from meshkit.errors import ElectionError, UnreachableError
 from meshkit.federation.server_choice import Servers
 from meshkit.fleet.lost_pods import NodeStates, list_lost_nodes
 from meshkit.fleet.silent_nodes import REMEMBER_S, STALE_S
+from meshkit.fleet.wrappers.composition import Guards, guard_kube
 from meshkit.kubernetes import is_ready
 from meshkit.model.nodes import LostNode, describe_lost
 
@@ -26,7 +27,7 @@ class Cluster:
         for number in range(size):
             self.put(f"server-{number}", f"node-{number}", f"10.0.0.{number}")
         self.states = NodeStates(self.clock, lambda pod: pod["metadata"]["name"].startswith("server"))
-        self.kube = self.states.wrap("aks", self.fake)
+        self.kube = guard_kube(self.fake, "aks", Guards(nodes=self.states))
         self.leader = "10.0.0.0"
         self.requests = []
 

@@ -28,10 +28,10 @@ from meshkit.federation import manifests
 from meshkit.federation.install import charts
 from meshkit.fleet import clients
 from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.deletion_guard import GuardedHelm, GuardedKube
 from meshkit.fleet.lease import Lease
 from meshkit.fleet.protected_objects import RESERVED_SECRETS
 from meshkit.fleet.session import AnySession, Session
+from meshkit.fleet.wrappers.deletions import GuardedHelm, GuardedKube
 from meshkit.kubernetes import MANAGED
 from meshkit.model.deletions import RELEASE, Approvals, Deletion
 
@@ -234,14 +234,14 @@ def test_each_write_is_checked_or_known(protocol: type, guard: type, unchecked: 
 def test_only_known_modules_reach_unguarded_clients() -> None:
     """A module that creates a client, or takes it out of its guard, must give it to a guard."""
     root = Path(meshkit.__file__).parent
-    wanted = {"KubeClient", "HelmClient", "unwrap"}
+    wanted = {"KubeClient", "HelmClient"}
     found = set()
     for path in root.rglob("*.py"):
         text = path.read_text()
-        if path.parent.name != "backends" and re.search(r"KubeClient|HelmClient|deletion_guard|\.unguarded\b", text):
+        if path.parent.name != "backends" and re.search(r"KubeClient|HelmClient|\.unguarded\b", text):
             for node in ast.walk(ast.parse(text)):
                 is_import = isinstance(node, ast.ImportFrom) and bool(wanted & {each.name for each in node.names})
                 is_access = isinstance(node, ast.Attribute) and node.attr in {*wanted, "unguarded"}
                 if is_import or is_access:
                     found.add(path.relative_to(root).as_posix())
-    assert found == {"fleet/clients.py", "fleet/deletion_guard.py", "fleet/lease.py", "fleet/session.py"}
+    assert found == {"fleet/clients.py", "fleet/wrappers/composition.py"}
