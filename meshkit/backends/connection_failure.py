@@ -11,8 +11,6 @@ import ssl
 from urllib3 import exceptions
 from websocket import WebSocketAddressException, WebSocketConnectionClosedException, WebSocketTimeoutException
 
-from meshkit.backends.proxy import SocksError
-
 _PROXY_STATUS = re.compile(r"(?:Tunnel connection failed|failed CONNECT via proxy status): (\d{3})\b")
 _REASONS = (
     ((socket.gaierror, WebSocketAddressException), "can't resolve the host name"),
@@ -35,6 +33,10 @@ _LOSSES = (
     http.client.IncompleteRead,
     WebSocketConnectionClosedException,
 )
+
+
+class SocksError(ConnectionError):
+    """A SOCKS5 proxy refused a connection. The text is safe to show."""
 
 
 def describe(error: BaseException) -> str:

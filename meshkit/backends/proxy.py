@@ -17,6 +17,7 @@ import urllib3
 from urllib3.connection import HTTPConnection
 
 from meshkit.backends import tls_pools
+from meshkit.backends.connection_failure import SocksError
 from meshkit.errors import UsageError
 
 SOCKS = ("socks5", "socks5h")
@@ -72,10 +73,6 @@ def get_port(url: SplitResult) -> int:
 def get_login(proxy: SplitResult) -> tuple[str, str] | None:
     """Return the user and the password in a proxy's URL, or None."""
     return (unquote(proxy.username), unquote(proxy.password or "")) if proxy.username else None
-
-
-class SocksError(ConnectionError):
-    """A SOCKS5 proxy refused a connection. The text is safe to show."""
 
 
 class _ProxyPool(urllib3.ProxyManager):
