@@ -138,7 +138,7 @@ def test_server_logs_bug_of_page_without_its_text(capsys):
             client.getresponse()
         client.close()
     logged = capsys.readouterr().err
-    assert "KeyError at " in logged
+    assert ' in fail", "KeyError"]' in logged
     assert "private" not in logged
 
 

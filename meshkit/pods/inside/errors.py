@@ -7,6 +7,10 @@ class ProgramError(Exception):
     """A failure whose text contains no secret, so that the program may log it."""
 
 
+class QueryError(ProgramError):
+    """A request for a page has an invalid query parameter."""
+
+
 class StatusError(ProgramError):
     """A server responded with an HTTP status that is not a success."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import socket
 import sys
-import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from http import HTTPStatus
@@ -16,8 +15,8 @@ from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 from meshkit.pods.inside import prometheus
-from meshkit.pods.inside.errors import ProgramError
-from meshkit.pods.inside.log import log_event
+from meshkit.pods.inside.errors import ProgramError, QueryError
+from meshkit.pods.inside.log import log_bug
 
 # Maximum number of open connections, because each needs a thread, and maximum seconds for a request. Sending the
 # results of 30 days can take minutes.
@@ -36,7 +35,7 @@ class Page(NamedTuple):
 
 
 Handler = Callable[[Mapping[str, str]], Page]
-"""A function that creates a page from the query parameters."""
+"""A function that creates a page from the query parameters. It may raise QueryError."""
 
 
 class Server(ThreadingHTTPServer):
@@ -81,12 +80,11 @@ class Server(ThreadingHTTPServer):
                     request.shutdown(socket.SHUT_RDWR)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """Log the type and the place of a bug. Its text can contain secrets. Ignore lost connections."""
+        """Log the stack of a bug. Ignore lost connections."""
         del request, client_address
         error = sys.exception()
         if error and not isinstance(error, OSError):
-            place = traceback.extract_tb(error.__traceback__)[-1]
-            log_event("request_failed", error=f"{type(error).__name__} at {place.filename}:{place.lineno}")
+            log_bug("request", error)
 
 
 class RequestHandler(BaseHTTPRequestHandler):
@@ -110,7 +108,7 @@ class RequestHandler(BaseHTTPRequestHandler):
         query = {name: values[-1] for name, values in parse_qs(where.query).items()}
         try:
             page = handler(query)
-        except ValueError as error:
+        except QueryError as error:
             self.send_error(HTTPStatus.BAD_REQUEST, explain=str(error))
             return
         self._send_page(page)
@@ -140,8 +138,10 @@ class RequestHandler(BaseHTTPRequestHandler):
 
 def create_server(address: str, port: int, pages: Mapping[str, Handler]) -> Server:
     """Create a server on an address (default: all IPv4 and IPv6 addresses). Raise ProgramError if that fails."""
+    if not address:
+        address = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104
     try:
-        return Server((address or ("::" if socket.has_dualstack_ipv6() else "0.0.0.0"), port), pages)  # noqa: S104
+        return Server((address, port), pages)
     except OSError as error:
         raise ProgramError(f"can't listen on port {port}: {error.strerror}") from error
 

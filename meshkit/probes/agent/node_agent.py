@@ -18,7 +18,7 @@ from typing import Any
 
 from meshkit.pods.inside import client
 from meshkit.pods.inside.errors import ProgramError
-from meshkit.pods.inside.log import log_event
+from meshkit.pods.inside.log import log_bug, log_event
 from meshkit.pods.inside.server import Server, create_json_page
 from meshkit.probes.agent import responder
 from meshkit.probes.agent.node_protocol import CONTROL_PORT, create_json_server
@@ -136,8 +136,11 @@ class Reporter:
                 self._prober.start([parse_probe(entry) for entry in answer["probes"]])
                 self._probes = answer["probes"]
             return float(answer["again_s"])
-        except (ProgramError, KeyError, TypeError, ValueError) as error:
+        except ProgramError as error:
             log_event("report_failed", error=str(error))
+            return RETRY_S
+        except (KeyError, TypeError, ValueError) as error:
+            log_bug("report", error)
             return RETRY_S
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any
 
+from meshkit.pods.inside.log import log_bug
 from meshkit.pods.inside.server import Handler, RequestHandler, Server, create_json_page, create_server
 
 CONTROL_PORT = 9181
@@ -32,7 +33,8 @@ def create_json_server(address: str, port: int, pages: Mapping[str, Handler], ac
                 answer = action(json.loads(self.rfile.read(length)))
             except PermissionError:
                 self.send_error(HTTPStatus.FORBIDDEN)
-            except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+            except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+                log_bug("request", error)  # only meshkit sends these requests, so one of the two sides has a bug
                 self.send_error(HTTPStatus.BAD_REQUEST)
             else:
                 self._send_page(create_json_page(answer))

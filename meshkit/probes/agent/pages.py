@@ -8,12 +8,14 @@ import os
 import signal
 import threading
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from time import time
 
 from meshkit.compatibility.documents import add_old_fields
 from meshkit.pods.inside import prometheus
+from meshkit.pods.inside.errors import QueryError
 from meshkit.pods.inside.log import log_event
 from meshkit.pods.inside.server import Page, Server, create_json_page, create_server, create_text_page
 from meshkit.probes.agent import peer_results, responder
@@ -74,6 +76,14 @@ def _serve(server: Server) -> None:
     server.serve_forever()
 
 
+def _parse_since(text: str) -> float:
+    with suppress(ValueError):
+        since = float(text)
+        if math.isfinite(since):
+            return since
+    raise QueryError('parameter "since" must be a Unix timestamp in seconds')
+
+
 class Pages:
     """Creates pages from the agent's data. Requests run in different threads."""
 
@@ -90,9 +100,7 @@ class Pages:
 
         ``to`` and ``probe`` select a destination and a probe name.
         """
-        since = float(query.get("since", "0"))
-        if not math.isfinite(since):
-            raise ValueError('parameter "since" must be a Unix timestamp in seconds')
+        since = _parse_since(query.get("since", "0"))
         wanted = {key: query[name] for name, key in (("to", "destination"), ("probe", "probe")) if name in query}
         return Page(HTTPStatus.OK, "application/json", self._results(since, wanted))
 

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 
 from meshkit.errors import MeshkitError
-from meshkit.pods.inside.log import log_event
+from meshkit.pods.inside.log import log_bug, log_event
 
 FIRST_RETRY_S = 0.5
 NICENESS = 10
@@ -56,6 +56,7 @@ class PeriodicTask:
             except MeshkitError as error:
                 self._failed(error.message)
             except Exception as error:  # noqa: BLE001, invalid input must not end the thread
+                log_bug(self._name, error)
                 self._failed(f"{type(error).__name__} in {self._name}")
             else:
                 self.failure = ""
