@@ -132,7 +132,8 @@ class AgentDaemon:
 
     def _close_window(self) -> None:
         with self.lock:
-            summaries = self.last_window = self.window.get_summaries()
+            summaries = self.window.get_summaries()
+            self.last_window = summaries
             self.window = OpenWindow(self.schedule.window_s)
         self.store.add(summaries)
 

@@ -33,7 +33,8 @@ class Job:
         self.interval_s = interval_s
         self.version = _get_version(item)
         self.known_at = known_at
-        self.schedule = schedule = create_schedule(probes)
+        schedule = create_schedule(probes)
+        self.schedule = schedule
         self.recent = RecentSeries()
         self.metrics = {
             series: SeriesMetrics(series, expects_refusal=series in schedule.refused_series)

@@ -137,7 +137,8 @@ class Metrics:
     def _get(self, series: Series) -> SeriesMetrics:
         counted = self._counted.get(series)
         if counted is None:
-            counted = self._counted[series] = SeriesMetrics(series, expects_refusal=series in self._refused_series)
+            counted = SeriesMetrics(series, expects_refusal=series in self._refused_series)
+            self._counted[series] = counted
         return counted
 
     def families(self, jobs: Sequence[SeriesMetrics] = ()) -> list[MetricFamily]:

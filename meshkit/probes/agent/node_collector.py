@@ -104,15 +104,28 @@ class NodeCollector:
         summaries: list[Summary] = []
         for node in listed:
             at, found = reports.get(node.name, (oldest, None))
-            untested = node.untested or (SILENT if at < oldest else "" if found is not None else STARTING)
-            nodes.append(replace(node, untested=untested))
-            summaries += () if untested else found or ()
+            if node.untested:
+                nodes.append(node)
+            elif at < oldest:
+                nodes.append(replace(node, untested=SILENT))
+            elif found is None:
+                nodes.append(replace(node, untested=STARTING))
+            else:
+                nodes.append(node)
+                summaries += found
         expected = {template.series.destination: template.expect for template in self._templates}
-        return NodeResults(self._settings["cluster"], nodes, summaries, expected, self._settings["by"])
+        return NodeResults(
+            cluster=self._settings["cluster"],
+            nodes=nodes,
+            summaries=summaries,
+            expected=expected,
+            by=self._settings["by"],
+        )
 
     def _get_report_s(self) -> float:
         shortest_s = min(template.interval_s for template in self._templates)
-        return max(min(max(5 * shortest_s, MIN_REPORT_S), MAX_REPORT_S), len(self._nodes) / REPORTS_PER_S)
+        wanted_s = min(max(5 * shortest_s, MIN_REPORT_S), MAX_REPORT_S)
+        return max(wanted_s, len(self._nodes) / REPORTS_PER_S)
 
 
 def serve(config: Path) -> int:

@@ -73,6 +73,7 @@ def _list_culprits(faults: Sequence[Fault]) -> Iterator[tuple[Labels, float]]:
     """Yield each culprit with each target. Leave out faults that result from others."""
     for fault in faults:
         if not fault.causes:
-            for name in fault.nodes if fault.scope == NODE else (fault.name,):
+            culprits = fault.nodes if fault.scope == NODE else (fault.name,)
+            for name in culprits:
                 for target in fault.targets:
                     yield (("scope", fault.scope), ("culprit", name), ("target", target)), fault.loss
