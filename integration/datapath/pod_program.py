@@ -26,6 +26,14 @@ class LoopbackServer(pages.PageServer):
         super().server_bind()
 
 
+def update_view(running, fields):
+    if hasattr(running, "state"):
+        running.state.update_view(**fields)
+    else:  # commit 011abee6
+        vars(running.view).update(fields)
+        running._changed.set()
+
+
 def main():
     envoy_listeners.ANY = "127.0.0.1"
     readers.watch = watch_nothing
@@ -40,8 +48,7 @@ def main():
         fields = json.loads(line)
         if "gateway_pods" in fields:
             fields["gateway_pods"] = tuple(map(tuple, fields["gateway_pods"]))
-        vars(server.agent.view).update(fields)
-        server.agent._changed.set()
+        update_view(server.agent, fields)
 
 
 main()

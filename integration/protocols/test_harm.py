@@ -16,7 +16,7 @@ from protocols.test_exchanges import interrupt
 from fakes.servers import CertificateFiles
 from meshkit.expose.pod.hosts import HostChecker
 from meshkit.expose.pod.names import REFUSAL
-from meshkit.expose.pod.view import View
+from meshkit.expose.pod.state import SharedState
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.grpc import GrpcTarget
@@ -178,14 +178,15 @@ def test_redis_probe_answers_as_its_client(options):
 
 def test_checks_of_external_host_count_nothing_in_mariadb(mariadb):
     export = {"key": "db.1", "host": HOST, "port": mariadb.port, "protocol": "tcp", "has_alternative": True}
-    view = View(config={"exports": [export]})
-    check = HostChecker(view)
+    state = SharedState()
+    state.update_view(config={"exports": [export]})
+    check = HostChecker(state)
     for _ in range(150):
         check()
-    assert (view.failed_hosts, mariadb.count_interrupted(), mariadb.log_in()) == (set(), 0, "")
+    assert (state.get().view.failed_hosts, mariadb.count_interrupted(), mariadb.log_in()) == (set(), 0, "")
     assert mariadb.count_connections() < 10
     for _ in range(100):
         interrupt(mariadb.port)
     wait_for(lambda: mariadb.count_interrupted() >= 100, "the block")
-    HostChecker(view)()
-    assert view.failed_hosts == {"db.1"}
+    HostChecker(state)()
+    assert state.get().view.failed_hosts == {"db.1"}

@@ -21,12 +21,13 @@ def protocol():
 
 
 @pytest.fixture
-def endings():
-    return Endings()
+def cut():
+    """Return the proxies' counts of cut connections."""
+    return {}
 
 
 @pytest.fixture
-def exposed(world, meshkit, endings, protocol):
+def exposed(world, meshkit, cut, protocol):
     """Expose a service with steady traffic, and return a context from before that."""
     context = world.context()
     runner.run(context)
@@ -39,7 +40,7 @@ def exposed(world, meshkit, endings, protocol):
         stats = {key: round(rate * now) for key, rate in RATES.items()} | {"upstream_rq_time": [(70.5, 50 * now)]}
         stats = {f"cluster.to.backend.8080.eks.{key}": value for key, value in stats.items()}
         status = json.loads(read_status(namespace, "/status")[1])
-        page = counters.create_page(View(fake.read(name, namespace)), status, stats, endings)
+        page = counters.create_page(View(fake.read(name, namespace)), status, stats, Endings(cut=cut))
         return 200, json.dumps(page | {"clock_s": now})
 
     for name, cluster in world.clusters.items():
@@ -81,8 +82,8 @@ def test_page_finds_a_later_exposure(world, exposed):
 
 
 @pytest.mark.parametrize("protocol", ["tcp"])
-def test_resets_of_servers_count_for_their_callers(meshkit, endings):
-    endings.cut["from.backend.8080.aks"] = 1
+def test_resets_of_servers_count_for_their_callers(meshkit, cut):
+    cut["from.backend.8080.aks"] = 1
     flows = json.loads(meshkit("traffic", "-o", "json").out)["flows"]
     assert [(each["from"], each["total"]["errors"], each["total"]["resets"]) for each in flows] == [
         ("aks", 2, 2),  # each of the two serving pods has seen one

@@ -60,8 +60,10 @@ def count_open() -> dict[str, int]:
     found = Counter[str]()
     for name, count in envoy.read_stats(r"^cluster\.(to|tunnel|app)\..*\.upstream_rq_active$", "Gauges").items():
         _, kind, *port, _ = name.split(".")
-        found[".".join(("to" if kind == "tunnel" else kind, *port))] += count
-    return dict(+found)
+        if kind == "tunnel":
+            kind = "to"
+        found[".".join((kind, *port))] += count
+    return {name: count for name, count in found.items() if count > 0}
 
 
 def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) -> Json:
@@ -151,12 +153,13 @@ def _count_import(stats: Json, endings: Endings, path: str, protocol: str) -> Js
         return _count_requests(stats, name, protocol)
     tunnels = _count_requests(stats, f"tunnel.{path}", protocol)
     direct = _count_bytes(stats, name) | _count_endings(endings, name)
-    direct["requests"] = stats.get(f"cluster.{name}.upstream_rq_total", 0) + endings.refused[name]
+    direct["requests"] = stats.get(f"cluster.{name}.upstream_rq_total", 0) + endings.refused.get(name, 0)
     return {key: value + tunnels.get(key, 0) for key, value in direct.items()}
 
 
 def _count_endings(endings: Endings, name: str) -> Json:
-    return {"errors": endings.refused[name] + endings.cut[name], "resets": endings.cut[name] + endings.aborted[name]}
+    cut = endings.cut.get(name, 0)
+    return {"errors": cut + endings.refused.get(name, 0), "resets": cut + endings.aborted.get(name, 0)}
 
 
 def _count_export(stats: Json, port: Export) -> Json:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from meshkit.expose.pod.peers import RECONNECT_S, PeerWatcher
+from meshkit.expose.pod.peers import RECONNECT_S, PeerReport
 from meshkit.expose.pod.view import Address, Detour, View
 
 HANDSHAKE_ROUND_TRIPS = 2
@@ -29,39 +29,41 @@ class DetourPlanner:
 
     def __init__(self) -> None:
         self._detour = Detour()
-        self._loss: tuple[object, str] = ((), "")
+        self._loss: tuple[tuple[Address, ...], str] = ((), "")
         self._timeouts = 0
         self._next_renewal = 0.0
 
-    def update(self, view: View, identity: str, watcher: PeerWatcher) -> Detour:
+    def update(self, view: View, identity: str, report: PeerReport) -> Detour:
         """Return the current detour."""
         is_remote = view.peers[identity]["datacenter"] != view.config["datacenter"]
         has_silent_gateway = is_remote and not view.silent_pods.isdisjoint(view.gateway_pods)
-        gateways = tuple(pod for pod in view.gateway_pods if pod not in view.silent_pods | view.ended_pods)
-        loss = (gateways if has_silent_gateway else (), watcher.loss)
+        gateways: tuple[Address, ...] = ()
+        if has_silent_gateway:
+            gateways = tuple(pod for pod in view.gateway_pods if pod not in view.silent_pods | view.ended_pods)
+        loss = (gateways, report.loss)
         if loss != self._loss:
-            self._follow_loss(loss[0], watcher)
+            self._follow_loss(gateways, report)
             self._loss = loss
-        if watcher.timeouts != self._timeouts:
+        if report.timeouts != self._timeouts:
             self._follow_timeout()
-            self._timeouts = watcher.timeouts
-        needed_s = _get_short_timeout_s(watcher)
-        if watcher.loss and needed_s > GROWTH * self._detour.connect_timeout_s:
+            self._timeouts = report.timeouts
+        needed_s = _get_short_timeout_s(report)
+        if report.loss and needed_s > GROWTH * self._detour.connect_timeout_s:
             self._detour = replace(self._detour, connect_timeout_s=needed_s, status_timeout_s=needed_s)
-        is_searching = 0 < watcher.get_silence_s() < RECONNECT_S and self._detour.status_renewals % LONG_EVERY != 0
+        is_searching = 0 < report.get_silence_s() < RECONNECT_S and self._detour.status_renewals % LONG_EVERY != 0
         status_timeout_s = self._detour.status_timeout_s or needed_s
-        self._detour = replace(self._detour, status_timeout_s=status_timeout_s if watcher.loss or is_searching else 0.0)
+        self._detour = replace(self._detour, status_timeout_s=status_timeout_s if report.loss or is_searching else 0.0)
         return self._detour
 
-    def _follow_loss(self, gateways: tuple[Address, ...], watcher: PeerWatcher) -> None:
-        if not gateways and not watcher.loss:
+    def _follow_loss(self, gateways: tuple[Address, ...], report: PeerReport) -> None:
+        if not gateways and not report.loss:
             self._detour = replace(self._detour, is_active=False)
             return
         self._detour = replace(
             self._detour,
             is_active=True,
             gateways=gateways,
-            connect_timeout_s=_get_short_timeout_s(watcher) if watcher.loss else 0.0,
+            connect_timeout_s=_get_short_timeout_s(report) if report.loss else 0.0,
             renewals=self._detour.renewals + 1,
         )
 
@@ -73,5 +75,5 @@ class DetourPlanner:
             self._detour = replace(self._detour, renewals=self._detour.renewals + 1)
 
 
-def _get_short_timeout_s(watcher: PeerWatcher) -> float:
-    return round(HANDSHAKE_ROUND_TRIPS * watcher.get_usual_rtt_s() + HANDSHAKE_SLACK_S, 3)
+def _get_short_timeout_s(report: PeerReport) -> float:
+    return round(HANDSHAKE_ROUND_TRIPS * report.usual_rtt_s + HANDSHAKE_SLACK_S, 3)

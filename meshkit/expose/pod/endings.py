@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import re
 import sys
-from collections import Counter, OrderedDict
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 LOG = "log"
@@ -54,6 +56,7 @@ MAX_SOCKETS = 20_000
 """Sockets for HTTP get no ending line, so the oldest events are dropped."""
 
 
+@dataclass(frozen=True)
 class Endings:
     """The counts by ``to.NAME.PORT.DATACENTER`` for imports, and by ``from.NAME.PORT.DATACENTER`` for exports.
 
@@ -61,19 +64,28 @@ class Endings:
     an application, which some do after a complete exchange. Only one of the two proxies counts a connection.
     """
 
+    refused: Mapping[str, int] = field(default_factory=dict)
+    cut: Mapping[str, int] = field(default_factory=dict)
+    aborted: Mapping[str, int] = field(default_factory=dict)
+
+
+class LogReader:
+    """Counts the endings in Envoy's log."""
+
     def __init__(self) -> None:
-        self.refused = Counter[str]()
-        self.cut = Counter[str]()
-        self.aborted = Counter[str]()
+        self._endings = Endings()
         self._events = OrderedDict[str, str]()
 
-    def follow(self) -> None:
-        """Read the log until Envoy ends. Pass its warnings on."""
+    def follow(self) -> Iterator[Endings]:
+        """Read the log until Envoy ends, and yield the counts after each change. Pass Envoy's warnings on."""
         with Path(LOG).open(encoding="utf-8", errors="replace") as lines:
             for line in lines:
-                self.add(line)
+                before = self._endings
+                self._add(line)
+                if self._endings is not before:
+                    yield self._endings
 
-    def add(self, line: str) -> None:
+    def _add(self, line: str) -> None:
         """Evaluate a line of the log."""
         if found := MESSAGE.match(line):
             self._record(found[1], EVENTS[found[2]])
@@ -93,18 +105,22 @@ class Endings:
 
     def _count_import(self, name: str, client: str, mesh: str, *, has_failed: bool) -> None:
         if has_failed:
-            self.refused[name] += 1
+            self._endings = replace(self._endings, refused=_increase(self._endings.refused, name))
         elif _is_hidden_reset(client, mesh):
-            self.aborted[name] += 1
+            self._endings = replace(self._endings, aborted=_increase(self._endings.aborted, name))
         elif mesh.endswith(("RN", "LN", "RF")) or _is_end_lost(mesh) or "D" in mesh:
-            self.cut[name] += 1
+            self._endings = replace(self._endings, cut=_increase(self._endings.cut, name))
 
     def _count_export(self, name: str, mesh: str, server: str, *, has_failed: bool) -> None:
         # The caller's proxy counts the failures that precede the end of the handshake.
         if (has_failed and mesh.endswith("LN")) or _is_end_lost(mesh) or "D" in server:
-            self.cut[name] += 1
+            self._endings = replace(self._endings, cut=_increase(self._endings.cut, name))
         elif not has_failed and _is_hidden_reset(server, mesh):
-            self.aborted[name] += 1
+            self._endings = replace(self._endings, aborted=_increase(self._endings.aborted, name))
+
+
+def _increase(counts: Mapping[str, int], name: str) -> Mapping[str, int]:
+    return {**counts, name: counts.get(name, 0) + 1}
 
 
 def _is_hidden_reset(application: str, mesh: str) -> bool:

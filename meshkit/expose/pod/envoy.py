@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import closing
 from http.client import HTTPConnection
 from pathlib import Path
@@ -93,14 +93,9 @@ class Files:
         self._write("destination", [create_destination_routes(view)])
         self._write("listeners", create_listeners(view, routings))
 
-    def find_unapplied(self) -> list[str]:
-        """Return the files that Envoy has not loaded yet, or has rejected."""
-        found = read_stats("version_text", "TextReadouts")
-        return [
-            name
-            for name, prefix in VERSIONS.items()
-            if found.get(f"{prefix}.version_text", "") != self._versions.get(name)
-        ]
+    def get_versions(self) -> Mapping[str, str]:
+        """Return the version of each written file."""
+        return dict(self._versions)
 
     def _write(self, name: str, resources: Iterable[Json]) -> None:
         text = json.dumps(list(resources))
@@ -110,6 +105,12 @@ class Files:
             new.write_text(f'{{"version_info": "{version}", "resources": {text}}}', encoding="ascii")
             new.replace(f"{name}.json")
             self._versions[name] = version
+
+
+def find_unapplied(versions: Mapping[str, str]) -> list[str]:
+    """Return the files whose version Envoy has not loaded yet, or has rejected."""
+    found = read_stats("version_text", "TextReadouts")
+    return [name for name, prefix in VERSIONS.items() if found.get(f"{prefix}.version_text", "") != versions.get(name)]
 
 
 def _create_overload_manager(memory_bytes: int) -> Json:

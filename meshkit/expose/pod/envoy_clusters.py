@@ -10,12 +10,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from copy import deepcopy
+from dataclasses import dataclass
 from http import HTTPStatus
 
 from meshkit.expose.pod.envoy_http import MULTIPLEXED, PINGS, create_http2, create_upstream_options
 from meshkit.expose.pod.envoy_parts import (
     ANY_TCP_PORT,
     BUFFER,
+    KEEPALIVE_IDLE_S,
+    KEEPALIVE_INTERVAL_S,
+    KEEPALIVE_PROBES,
     RECEIVE_BUFFER,
     TLS,
     TYPES,
@@ -45,16 +49,16 @@ STREAMS = 8
 """The streams in one HTTP/2 connection between proxies. A lost packet delays all of them."""
 
 AROUND = "around"
-SHORT_ATTEMPTS = 100
-SHORT_PAUSES = {"base_interval": "0.1s", "max_interval": "0.1s"}
-"""With a lost node, as few as one of six attempts works. For HTTP, each failure ends the attempts of all waiting
-requests, so under load only the random pauses make the attempts last, for 5 s on average."""
-
-APPLICATION_ATTEMPTS = 8
 
 UNLIMITED = 1_000_000
 NO_LIMITS = dict.fromkeys(("max_connections", "max_pending_requests", "max_requests", "max_retries"), UNLIMITED)
-KEEPALIVE = {"tcp_keepalive": {"keepalive_time": 60, "keepalive_interval": 15, "keepalive_probes": 4}}
+KEEPALIVE = {
+    "tcp_keepalive": {
+        "keepalive_time": KEEPALIVE_IDLE_S,
+        "keepalive_interval": KEEPALIVE_INTERVAL_S,
+        "keepalive_probes": KEEPALIVE_PROBES,
+    }
+}
 """Notices a gateway or an application whose node is lost, and keeps idle connections in the nodes' NAT tables."""
 
 SOCKET_OPTIONS = {
@@ -85,20 +89,36 @@ AVOID_LOST_PODS = {
 """Settings that try another pod soon, and skip a pod after two failed connections. No response counts as a failure."""
 
 
+@dataclass(frozen=True)
+class Attempts:
+    """How often a proxy tries to connect, and the longest pause between two attempts of an HTTP request."""
+
+    number: int
+    pause_s: float = 0.025
+
+
+ONE_ATTEMPT = Attempts(1)
+USUAL_ATTEMPTS = Attempts(2)
+APPLICATION_ATTEMPTS = Attempts(8)
+SHORT_ATTEMPTS = Attempts(100, pause_s=0.1)
+"""With a lost node, as few as one of six attempts works. For HTTP, each failure ends the attempts of all waiting
+requests, so under load only the random pauses make the attempts last, for 5 s on average."""
+
+
 def get_tcp_cluster(view: View, name: str, identity: str) -> str:
     """Return the name of the cluster that new connections use instead of the TCP cluster ``name``."""
     return f"{AROUND}.{name}" if view.get_detour(identity).is_active else name
 
 
-def count_calling_attempts(view: View, identities: Iterable[str]) -> int:
+def get_calling_attempts(view: View, identities: Iterable[str]) -> Attempts:
     """Return how often a proxy tries to connect to one of these peers. Usually, a pod may have just ended."""
     detours = map(view.get_detour, identities)
-    return SHORT_ATTEMPTS if any(each.is_active and each.connect_timeout_s for each in detours) else 2
+    return SHORT_ATTEMPTS if any(each.is_active and each.connect_timeout_s for each in detours) else USUAL_ATTEMPTS
 
 
-def count_serving_attempts(view: View, export: Export) -> int:
+def get_serving_attempts(view: View, export: Export) -> Attempts:
     """Return how often a proxy tries to connect to an application."""
-    return APPLICATION_ATTEMPTS if view.has_several_nodes(export) else 2
+    return APPLICATION_ATTEMPTS if view.has_several_nodes(export) else USUAL_ATTEMPTS
 
 
 def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
@@ -164,8 +184,12 @@ def _create_import_clusters(view: View, port: Import, datacenter: str) -> Iterat
         yield _add_kill_switch(each, path) if has_alternative else each
     http2 = _get_http2(view, port)
     cluster = _create_mesh_cluster(view, f"to.{path}", identity) | _limit(view, port)
-    cluster |= create_upstream_options(http2 and http2 | PINGS | {"max_concurrent_streams": STREAMS}, RENEWAL)
-    cluster = _renew(_follow(cluster, detour) if detour.is_active else cluster, detour.renewals)
+    if http2:
+        http2 = http2 | PINGS | {"max_concurrent_streams": STREAMS}
+    cluster |= create_upstream_options(http2, RENEWAL)
+    if detour.is_active:
+        cluster = _follow(cluster, detour)
+    cluster = _renew(cluster, detour.renewals)
     yield _send_through(cluster, get_tcp_cluster(view, wire["name"], identity)) if has_alternative else cluster
 
 

@@ -164,7 +164,9 @@ def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
 def create_loopback(view: View, routes: str) -> Json:
     """Return the filter for requests of the agent and of Envoy itself. ``routes`` names a file with routes."""
     rds = {"route_config_name": routes, "config_source": create_source(routes)}
-    more = LINGER | envoy_access_log.create_for_routes(view, envoy_access_log.CALLING) if routes == "overflow" else {}
+    more: Json = {}
+    if routes == "overflow":
+        more = LINGER | envoy_access_log.create_for_routes(view, envoy_access_log.CALLING)
     return _create_manager(view, "source", [UPLOAD_MARKER, GRPC_STATS], [], stat_prefix=routes, rds=rds, **more)
 
 

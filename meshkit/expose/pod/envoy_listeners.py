@@ -10,13 +10,17 @@ from typing import Any
 
 from meshkit.expose.pod import endings, envoy_access_log, envoy_http
 from meshkit.expose.pod.envoy_clusters import (
-    count_calling_attempts,
-    count_serving_attempts,
+    USUAL_ATTEMPTS,
+    get_calling_attempts,
+    get_serving_attempts,
     get_tcp_cluster,
 )
 from meshkit.expose.pod.envoy_parts import (
     ANY_TCP_PORT,
     BUFFER,
+    KEEPALIVE_IDLE_S,
+    KEEPALIVE_INTERVAL_S,
+    KEEPALIVE_PROBES,
     RECEIVE_BUFFER,
     TLS,
     TYPES,
@@ -35,11 +39,11 @@ LISTENER = f"{TYPES}config.listener.v3.Listener"
 ANY = "0.0.0.0"  # noqa: S104 - a NetworkPolicy limits who can connect
 KEEPALIVE = (
     {"description": "SO_KEEPALIVE", "level": 1, "name": 9, "int_value": 1},
-    {"description": "TCP_KEEPIDLE", "level": 6, "name": 4, "int_value": 60},
-    {"description": "TCP_KEEPINTVL", "level": 6, "name": 5, "int_value": 15},
-    {"description": "TCP_KEEPCNT", "level": 6, "name": 6, "int_value": 4},
+    {"description": "TCP_KEEPIDLE", "level": 6, "name": 4, "int_value": KEEPALIVE_IDLE_S},
+    {"description": "TCP_KEEPINTVL", "level": 6, "name": 5, "int_value": KEEPALIVE_INTERVAL_S},
+    {"description": "TCP_KEEPCNT", "level": 6, "name": 6, "int_value": KEEPALIVE_PROBES},
 )
-"""Ends the connections of a lost node after 2 minutes. They would keep those to the application open forever."""
+"""Ends the connections of a lost node. They would keep those to the application open forever."""
 
 
 def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
@@ -117,7 +121,7 @@ def _create_tcp_chains(view: View, export: Export) -> Iterator[Json]:
                         endings.SERVING_FORMAT.format(f"from.{key}.{datacenter}"),
                         envoy_access_log.create_for_tcp(view, export, caller=datacenter),
                         cluster=f"app.{key}",
-                        max_connect_attempts=count_serving_attempts(view, export),
+                        max_connect_attempts=get_serving_attempts(view, export).number,
                     )
                 ],
                 "transport_socket": _create_server_tls(
@@ -154,13 +158,20 @@ def _create_entrance(view: View, port: Import, routing: Routing) -> list[Json]:
     if not chosen:
         # A filter whose cluster doesn't exist closes connections too, and can log them.
         return [_create_tcp_proxy("", logs, cluster="none")] if logs else []
-    attempts = count_calling_attempts(view, (port["peers"][name] for name in routing.weights))
+    attempts = get_calling_attempts(view, (port["peers"][name] for name in routing.weights))
     clusters = {"clusters": chosen}
-    return [_create_tcp_proxy(endings.CALLING_FORMAT, logs, weighted_clusters=clusters, max_connect_attempts=attempts)]
+    return [
+        _create_tcp_proxy(
+            endings.CALLING_FORMAT, logs, weighted_clusters=clusters, max_connect_attempts=attempts.number
+        )
+    ]
 
 
 def _create_tcp_proxy(
-    log_format: str, access_logs: Sequence[Json] = (), max_connect_attempts: int = 2, **settings: Any
+    log_format: str,
+    access_logs: Sequence[Json] = (),
+    max_connect_attempts: int = USUAL_ATTEMPTS.number,
+    **settings: Any,
 ) -> Json:
     """Return a filter without an idle timeout. ``log_format`` is for the log from which the agent counts."""
     log = create_extension(

@@ -20,6 +20,11 @@ RECEIVE_BUFFER = {"level": 1, "name": 8, "int_value": 192 << 10}
 The buffer is enough for the short round trips within a cluster. Only the gateways' sockets cross the long link.
 """
 
+KEEPALIVE_IDLE_S = 60
+KEEPALIVE_INTERVAL_S = 15
+KEEPALIVE_PROBES = 4
+"""With these values for TCP keepalive, the connections of a lost node end after 2 minutes."""
+
 ANY_TCP_PORT = "mk"
 """The ALPN name that follows a port's own name, so that a proxy without that port closes the connection."""
 

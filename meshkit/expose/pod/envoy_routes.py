@@ -11,10 +11,12 @@ from typing import Any
 
 from meshkit.expose.pod import envoy_access_log
 from meshkit.expose.pod.envoy_clusters import (
+    ONE_ATTEMPT,
     SHORT_ATTEMPTS,
-    SHORT_PAUSES,
-    count_calling_attempts,
-    count_serving_attempts,
+    USUAL_ATTEMPTS,
+    Attempts,
+    get_calling_attempts,
+    get_serving_attempts,
 )
 from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.expose.pod.envoy_parts import TYPES, create_header, typed
@@ -40,15 +42,7 @@ def create_source_routes(view: View, routings: Routings) -> Json:
     """Return the routes to other proxies, for the applications and for the agent."""
     routes = _create_upgrade_refusals()
     routes += [route for each in view.imports for route in _create_import_routes(view, each, routings[each["key"]])]
-    routes += [
-        {
-            "match": _match(f"{STATUS}/{peer}"),
-            "route": _create_action(SHORT_ATTEMPTS if view.get_detour(peer).status_timeout_s else 1)
-            | {"cluster": f"peer.{peer}"},
-            "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
-        }
-        for peer in view.peers
-    ]
+    routes += [_create_peer_route(view, identity) for identity in view.peers]
     routes += _create_alive_routes(routings)
     counts_attempts = any(each["overflow"] for each in view.imports)
     return _create_table(
@@ -62,7 +56,7 @@ def create_overflow_routes(view: View, routings: Routings) -> Json:
     for port in (each for each in view.imports if each["overflow"]):
         key = port["key"]
         forward = partial(
-            _forward, f"to.{key}", old=routings[key].old, attempts=count_calling_attempts(view, port["peers"].values())
+            _forward, f"to.{key}", old=routings[key].old, attempts=get_calling_attempts(view, port["peers"].values())
         )
         mark = envoy_access_log.mark(view, port)
         for attempt, name in enumerate(routings[key].spares, 2):
@@ -79,6 +73,16 @@ def create_destination_routes(view: View) -> Json:
     return _create_table(
         "destination", routes, request_headers_to_remove=[SERVICE_HEADER], response_headers_to_remove=[FAIL_HEADER]
     )
+
+
+def _create_peer_route(view: View, identity: str) -> Json:
+    """Return the route for the agent's polls of a peer."""
+    attempts = SHORT_ATTEMPTS if view.get_detour(identity).status_timeout_s else ONE_ATTEMPT
+    return {
+        "match": _match(f"{STATUS}/{identity}"),
+        "route": _create_action(attempts) | {"cluster": f"peer.{identity}"},
+        "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
+    }
 
 
 def _create_upgrade_refusals() -> list[Json]:
@@ -103,7 +107,7 @@ def _create_upgrade_refusals() -> list[Json]:
 def _create_export_routes(view: View, export: Export) -> list[Json]:
     key = export["key"]
     guards = _allow(view, export["callers"])
-    forward: Json = {"route": _create_action(count_serving_attempts(view, export)) | {"cluster": f"app.{key}"}}
+    forward: Json = {"route": _create_action(get_serving_attempts(view, export)) | {"cluster": f"app.{key}"}}
     if export["jwt"]:
         guards["jwt"] = typed("filters.http.jwt_authn.v3.PerRouteConfig", requirement_name=export["name"])
     if export["protocol"] == "tcp":
@@ -126,7 +130,7 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
 
 def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Json]:
     key = port["key"]
-    attempts = count_calling_attempts(view, (port["peers"][name] for name in routing.weights))
+    attempts = get_calling_attempts(view, (port["peers"][name] for name in routing.weights))
     if port["protocol"] == "tcp":
         # Without tunnels, this route serves the agent's test, because only a tunnel reports why a connection fails.
         peers = {port["peers"][name]: weight for name, weight in routing.weights.items()}
@@ -156,7 +160,9 @@ def _create_alive_routes(routings: Routings) -> list[Json]:
     ]
 
 
-def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = (), attempts: int = 2) -> Json:
+def _forward(
+    prefix: str, weights: Mapping[str, int], old: Collection[str] = (), attempts: Attempts = USUAL_ATTEMPTS
+) -> Json:
     """Return the action that sends requests to the clusters ``PREFIX.NAME``, by the weights of the names."""
     if not weights:
         return _respond(HTTPStatus.SERVICE_UNAVAILABLE, "all datacenters are drained\n")
@@ -167,12 +173,12 @@ def _forward(prefix: str, weights: Mapping[str, int], old: Collection[str] = (),
     return {"route": _create_action(attempts) | {"weighted_clusters": {"clusters": chosen}}}
 
 
-def _create_action(attempts: int) -> Json:
+def _create_action(attempts: Attempts) -> Json:
     """Return a route's action without its cluster."""
-    pauses = SHORT_PAUSES if attempts == SHORT_ATTEMPTS else {"base_interval": "0.025s", "max_interval": "0.025s"}
+    pauses = {"base_interval": f"{attempts.pause_s}s", "max_interval": f"{attempts.pause_s}s"}
     return {
         "timeout": "0s",
-        "retry_policy": {"retry_on": RETRY_ON, "num_retries": attempts - 1, "retry_back_off": pauses},
+        "retry_policy": {"retry_on": RETRY_ON, "num_retries": attempts.number - 1, "retry_back_off": pauses},
     }
 
 
@@ -198,7 +204,9 @@ def _create_status_routes(view: View) -> list[Json]:
     tag = hashlib.sha256(states.encode()).hexdigest()[:16]
     unchanged = _match(STATUS)
     unchanged["headers"].append({"name": "if-none-match", "string_match": {"exact": tag}})
-    headers = [create_header("etag", tag), *([] if view.has_old_pods else [create_header(DIRECT_HEADER, "1")])]
+    headers = [create_header("etag", tag)]
+    if not view.has_old_pods:
+        headers.append(create_header(DIRECT_HEADER, "1"))
     if view.silent_pods:
         headers.append(
             create_header(LOSS_HEADER, hashlib.sha256(str(sorted(view.silent_pods)).encode()).hexdigest()[:8])
@@ -229,12 +237,15 @@ def _match_connect(key: str) -> Json:
 
 
 def _respond(status: int, text: str = "") -> Json:
-    return {"direct_response": {"status": status, **({"body": {"inline_string": text}} if text else {})}}
+    response: Json = {"status": status}
+    if text:
+        response["body"] = {"inline_string": text}
+    return {"direct_response": response}
 
 
 def _allow(view: View, callers: Mapping[str, str]) -> Json:
     """Return a route's settings that admit these callers, unless an intention denies them."""
-    names = [view.get_spiffe_id(*caller) for caller in callers.items() if view.is_allowed(caller[0])]
+    names = [view.get_spiffe_id(name, datacenter) for name, datacenter in callers.items() if view.is_allowed(name)]
     principals = [{"authenticated": {"principal_name": {"exact": name}}} for name in names]
     policies = {"callers": {"permissions": [{"any": True}], "principals": principals}} if names else {}
     return {"rbac": typed("filters.http.rbac.v3.RBACPerRoute", rbac={"rules": {"policies": policies}})}

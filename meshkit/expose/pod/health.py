@@ -63,7 +63,8 @@ def find_reasons(view: View, status: ProxyStatus, port: Import) -> Iterator[str]
     if any(limit.startswith(f"to.{key}.") for limit in status["reached_limits"]):
         yield "proxies_connection_limit"
     destinations = list(status["imports"].get(key, {}).values())
-    for each in [each for each in destinations if each["weight"]] or destinations:
+    used = [each for each in destinations if each["weight"]]
+    for each in used or destinations:
         if each["state"] != READY:
             yield REASONS.get(each["state"], REASONS[UNREACHABLE])
         elif each["failure"]:
@@ -85,17 +86,20 @@ def create_families(view: View, status: ProxyStatus | None, *, has_started: bool
 
 def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iterator[Point]:
     member = port["hostname"].rpartition(".")[0]
-    labels = (
+    labels: Labels = (
         ("exposure", port["exposure"]),
         ("port", str(port["port"])),
         ("target", f"{port['hostname']}:{port['port']}"),
-        *([("member", member)] if member else []),
     )
+    if member:
+        labels += (("member", member),)
     reason = next(find_reasons(view, status, port), "") if status else NO_ENVOY
     yield "meshkit_exposure_up", labels, int(not reason)
     if reason:
         yield "meshkit_exposure_problem", (*labels, ("reason", reason)), 1
-    for name, each in status["imports"].get(port["key"], {}).items() if status else ():
+    if not status:
+        return
+    for name, each in status["imports"].get(port["key"], {}).items():
         flow = (("dst_cluster", name), ("service", port["name"]), ("protocol", port["protocol"]))
         yield "meshkit_traffic_state", (*labels, *flow, ("state", _get_state(each))), 1
 
@@ -107,8 +111,9 @@ def _get_state(destination: DestinationStatus) -> str:
 def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
     for task in _list_failing_tasks(status):
         yield "meshkit_proxy_task_failing", (("task", task),), 1
-    for limit in status["reached_limits"] if status else ():
-        yield "meshkit_proxy_limit_reached", (("limit", limit),), 1
+    if status:
+        for limit in status["reached_limits"]:
+            yield "meshkit_proxy_limit_reached", (("limit", limit),), 1
     for name, key in (("before", "ValidAfter"), ("after", "ValidBefore")):
         if text := view.leaf.get(key):
             time = datetime.fromisoformat(text).timestamp()
@@ -122,4 +127,7 @@ def _list_failing_tasks(status: ProxyStatus | None) -> Sequence[str]:
     """Return the agent's failing tasks. ``envoy`` also fails if Envoy doesn't respond or rejects a file."""
     if status is None:
         return ["envoy"]
-    return sorted({*status["errors"], *(["envoy"] if status["unapplied"] else [])})
+    tasks = set(status["errors"])
+    if status["unapplied"]:
+        tasks.add("envoy")
+    return sorted(tasks)

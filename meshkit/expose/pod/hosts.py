@@ -9,7 +9,8 @@ from contextlib import suppress
 from functools import partial
 
 from meshkit.expose.pod.names import PROXY
-from meshkit.expose.pod.view import Export, View
+from meshkit.expose.pod.state import SharedState
+from meshkit.expose.pod.view import Export
 from meshkit.protocols import blocking, catalog
 from meshkit.protocols.steps import Hello
 
@@ -27,24 +28,25 @@ PATIENT_S = 3.0
 class HostChecker:
     """Connects to hosts, and leaves as their protocols expect."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._counts: dict[str, int] = {}
         self._greeters: dict[str, float] = {}
         """The time of the next check of each server that has greeted."""
 
     def __call__(self) -> None:
         """Check each host that is due."""
+        view = self._state.get().view
         failed = set()
-        for each in self._view.exports:
+        for each in view.exports:
             key = each["key"]
             if not (each["host"] and each["has_alternative"]):
                 continue
             is_due = time.monotonic() >= self._greeters.get(key, 0)
-            works = self._works(each) if is_due else key not in self._view.failed_hosts
+            works = self._works(each) if is_due else key not in view.failed_hosts
             if not works:
                 failed.add(key)
-        self._view.failed_hosts = frozenset(failed)
+        self._state.update_view(failed_hosts=frozenset(failed))
 
     def _works(self, export: Export) -> bool:
         try:

@@ -71,6 +71,10 @@ class PortHistory:
             )
         self._periods = (period, *(each for each in self._periods if now - each.ended < MAX_PERIOD_S))
 
+    def may_have_failures(self) -> bool:
+        """Return whether any request has failed or was abandoned. This is much quicker than ``summarize``."""
+        return any(each.failed or each.abandoned for each in self._periods)
+
     def summarize(self) -> Outcomes:
         """Return the recent outcomes."""
         recent: list[Period] = []
@@ -121,5 +125,5 @@ class OutcomeTracker:
 
     def find_failures(self) -> dict[str, Outcomes]:
         """Return the outcomes of the ports with recent failures."""
-        found = {key: history.summarize() for key, history in self._histories.items()}
+        found = {key: history.summarize() for key, history in self._histories.items() if history.may_have_failures()}
         return {key: outcomes for key, outcomes in found.items() if outcomes["failed"]}

@@ -11,7 +11,9 @@ from http.client import HTTPException
 from meshkit.expose.pod import counters, health
 from meshkit.expose.pod.agent import Agent
 from meshkit.expose.pod.names import AGENT_PORT
+from meshkit.expose.pod.state import Snapshot
 from meshkit.expose.pod.status import ProxyStatus
+from meshkit.expose.pod.status_report import read_status
 from meshkit.expose.pod.trial_requests import send_request
 from meshkit.expose.pod.view import Json
 from meshkit.pods.inside import prometheus
@@ -43,31 +45,33 @@ class PageServer(Server):
 
     def _get_metrics(self, _query: Query) -> Page:
         """Return the metrics. If Envoy doesn't respond, they report that, because the pod still gets connections."""
-        agent = self.agent
-        view = agent.applied
+        snapshot = self.agent.state.get()
+        view = snapshot.applied.view
         try:
-            status = agent.get_status()
-            traffic = counters.format_metrics(view.config.get("datacenter", ""), self._count_traffic(status))
+            status = read_status(snapshot)
+            traffic = counters.format_metrics(view.config.get("datacenter", ""), _count_traffic(snapshot, status))
         except (OSError, HTTPException):
             status = None
             traffic = ""
-        gauges = health.create_families(view, status, has_started=agent.has_started)
+        gauges = health.create_families(view, status, has_started=snapshot.has_started)
         return create_text_page(traffic + prometheus.format_metrics(gauges))
 
     def _get_status(self, _query: Query) -> Page:
-        return create_json_page(self.agent.get_status())
+        return create_json_page(read_status(self.agent.state.get()))
 
     def _get_traffic(self, _query: Query) -> Page:
-        return create_json_page(self._count_traffic(self.agent.get_status()))
+        snapshot = self.agent.state.get()
+        return create_json_page(_count_traffic(snapshot, read_status(snapshot)))
 
     def _send_request(self, query: Query) -> Page:
-        for port in self.agent.applied.imports:
+        for port in self.agent.state.get().applied.view.imports:
             if port["key"] == query.get("key"):
                 return create_json_page(send_request(port, query.get("path", "/")))
         return create_text_page("unknown port", HTTPStatus.NOT_FOUND)
 
-    def _count_traffic(self, status: ProxyStatus) -> Json:
-        return counters.create_page(self.agent.applied, status, counters.read_stats(), self.agent.endings)
+
+def _count_traffic(snapshot: Snapshot, status: ProxyStatus) -> Json:
+    return counters.create_page(snapshot.applied.view, status, counters.read_stats(), snapshot.endings)
 
 
 def _call(handler: Handler, query: Query) -> Page:

@@ -8,6 +8,7 @@ import statistics
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
 from typing import NamedTuple
@@ -50,30 +51,30 @@ MARGIN = 0.2
 MARGIN_S = 0.005
 
 
-class PeerWatcher:
-    """The reports of one other proxy. Requests take the same path as those of applications."""
+@dataclass(frozen=True)
+class PeerReport:
+    """What the polls of one other proxy have shown so far."""
 
-    def __init__(self, identity: str) -> None:
-        self.states: Mapping[str, str] = {}
-        self.problem = UNREACHABLE
-        self.detail = ""
-        self.rtt_s: float | None = None
-        self.polls = 0
-        self.is_old: bool | None = None
-        """Whether the peer has pods that accept TCP only through tunnels, or None before its first report."""
-        self.loss = ""
-        self.timeouts = 0
-        """The number of timeouts after which a new connection may help."""
-        self._silent_since: float | None = None
-        self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
-        self._times: deque[float] = deque(maxlen=40)
-        self._usable_at = 0.0
-        self._connection = HTTPConnection("127.0.0.1", TUNNEL_PORT)
+    states: Mapping[str, str] = field(default_factory=dict)
+    problem: str = UNREACHABLE
+    detail: str = ""
+    polls: int = 0
+    rtt_s: float | None = None
+    """The shortest recent round trip."""
+    usual_rtt_s: float = TIMEOUT_S
+    """The median of the last round trips, which includes the delays of busy proxies."""
+    is_old: bool | None = None
+    """Whether the peer has pods that accept TCP only through tunnels, or None before its first response."""
+    loss: str = ""
+    timeouts: int = 0
+    """The number of timeouts after which a new connection may help."""
+    silent_since: float | None = None
 
-    @property
-    def report(self) -> tuple[object, ...]:
-        """The values whose change needs a new decision."""
-        return self.problem, self.states, self.is_old, self._silent_since, self.loss, self.timeouts
+    def needs_decision(self, before: PeerReport) -> bool:
+        """Return whether more has changed than the values that vary with each poll."""
+        return before != replace(
+            self, polls=before.polls, detail=before.detail, rtt_s=before.rtt_s, usual_rtt_s=before.usual_rtt_s
+        )
 
     def get_state(self, key: str) -> str:
         """Return the state of an export."""
@@ -85,39 +86,48 @@ class PeerWatcher:
 
     def get_silence_s(self) -> float:
         """Return for how long requests have timed out. Other failures mean that the network still carries packets."""
-        since = self._silent_since
-        return 0.0 if since is None else time.monotonic() - since
+        return 0.0 if self.silent_since is None else time.monotonic() - self.silent_since
 
-    def get_usual_rtt_s(self) -> float:
-        """Return the median of the recent round trips, which includes the delays of busy proxies."""
-        return statistics.median(list(self._times.copy())[-USUAL_POLLS:] or [TIMEOUT_S])
 
-    def poll(self) -> None:
+class PeerWatcher:
+    """Polls one other proxy. Requests take the same path as those of applications."""
+
+    def __init__(self, identity: str) -> None:
+        self._report = PeerReport()
+        self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
+        self._times: deque[float] = deque(maxlen=40)
+        self._usable_at = 0.0
+        self._connection = HTTPConnection("127.0.0.1", TUNNEL_PORT)
+
+    def poll(self) -> PeerReport:
         """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
         began = time.monotonic()
-        deadline = began + TIMEOUT_S + 3 * (self.rtt_s or TIMEOUT_S / 3)
+        deadline = began + TIMEOUT_S + 3 * (self._report.rtt_s or TIMEOUT_S / 3)
         reason = self._request(deadline)
         if reason and time.monotonic() < deadline:
             reason = self._request(deadline)
+        report = replace(self._report, polls=self._report.polls + 1)
         if reason == TIMEOUT:
-            self._silent_since = self._silent_since or began
-            if self._times and self.get_silence_s() < RECONNECT_S:
-                self.timeouts += 1
-            else:
-                self.loss = ""
+            report = self._add_timeout(report, began)
         elif not reason or reason.startswith("destination"):
-            self._silent_since = None
+            report = replace(report, silent_since=None)
         if reason:
-            self.problem = DENIED if "rbac_access_denied" in reason else UNREACHABLE
-            self.detail = reason
+            report = replace(report, problem=DENIED if "rbac_access_denied" in reason else UNREACHABLE, detail=reason)
             self._usable_at = time.monotonic() + RETURN_S if self._times else 0.0
         elif time.monotonic() >= self._usable_at:
-            self.problem = self.detail = ""
-        self.polls += 1
+            report = replace(report, problem="", detail="")
+        self._report = report
+        return report
 
     def close(self) -> None:
         """Close the connection to Envoy."""
         self._connection.close()
+
+    def _add_timeout(self, report: PeerReport, began: float) -> PeerReport:
+        report = replace(report, silent_since=report.silent_since or began)
+        if self._times and report.get_silence_s() < RECONNECT_S:
+            return replace(report, timeouts=report.timeouts + 1)
+        return replace(report, loss="")
 
     def _request(self, deadline: float) -> str:
         began = time.monotonic()
@@ -127,17 +137,21 @@ class PeerWatcher:
             response = self._connection.getresponse()
             body = response.read()
             if response.status == HTTPStatus.OK:
-                self.states = dict(json.loads(body))
+                self._report = replace(self._report, states=dict(json.loads(body)))
                 self._headers["if-none-match"] = response.getheader("etag", "")
             elif response.status != HTTPStatus.NOT_MODIFIED:
                 return response.getheader(ERROR_HEADER, f"status {response.status}")
-            self.loss = response.getheader(LOSS_HEADER, "")
-            self.is_old = not response.getheader(DIRECT_HEADER)
         except (OSError, HTTPException, ValueError, TypeError) as error:
             self.close()
             return TIMEOUT if isinstance(error, TimeoutError) else type(error).__name__
         self._times.append(time.monotonic() - began)
-        self.rtt_s = min(self._times)
+        self._report = replace(
+            self._report,
+            loss=response.getheader(LOSS_HEADER, ""),
+            is_old=not response.getheader(DIRECT_HEADER),
+            rtt_s=min(self._times),
+            usual_rtt_s=statistics.median(list(self._times)[-USUAL_POLLS:]),
+        )
         return ""
 
 
@@ -162,8 +176,10 @@ def choose(
 
     def get_distance(name: str) -> tuple[bool, float]:
         rtt_s = destinations[name].rtt_s or math.inf
-        is_preferred = name == here if ready else destinations[name].state == UNREACHABLE
-        return not is_preferred, rtt_s * (1 - MARGIN) - MARGIN_S if name in before else rtt_s
+        if name in before:
+            rtt_s = rtt_s * (1 - MARGIN) - MARGIN_S
+        is_preferred = (name == here) if ready else (destinations[name].state == UNREACHABLE)
+        return not is_preferred, rtt_s
 
     usable = ready or [name for name, each in destinations.items() if each.state != DRAINED]
     return {min(usable, key=get_distance): 1} if usable else {}

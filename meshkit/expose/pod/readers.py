@@ -12,9 +12,12 @@ from typing import Any
 from urllib.request import Request, urlopen
 
 from meshkit.expose.pod.names import PROXY, PROXY_LABEL
-from meshkit.expose.pod.view import Json, View
+from meshkit.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
+from meshkit.expose.pod.state import SharedState
+from meshkit.expose.pod.view import Json
 from meshkit.pods.inside import client, kubernetes
 from meshkit.pods.inside.errors import ProgramError
+from meshkit.pods.inside.log import log_bug
 
 TIMEOUT_S = 5.0
 LEAF_S = 30.0
@@ -43,32 +46,32 @@ def list_services(**selectors: str) -> dict[str, Json]:
 class ServiceReader:
     """Reads the Services of the imports. It polls, because users who may expose Services may not watch them."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._due = 0.0
 
     def __call__(self) -> None:
         """Read the Services if that is due."""
-        names = {each["service"] for each in self._view.imports if each["service"]}
+        names = {each["service"] for each in self._state.get().view.imports if each["service"]}
         if not names or time.monotonic() < self._due:
             return
         found = list_services(labelSelector=f"{PROXY_LABEL}=true")
         for name in names - found.keys():  # a chart's own Service has no label
             found |= list_services(fieldSelector=f"metadata.name={name}")
-        self._view.services = {name: found.get(name, {}) for name in names}
+        self._state.update_view(services={name: found.get(name, {}) for name in names})
         self._due = time.monotonic() + SERVICES_S
 
 
 class ConsulReader:
     """Reads the mesh's roots, this proxy's certificate and its intentions from the datacenter's servers."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._leaf_at = 0.0
 
     def __call__(self) -> None:
         """Read everything once."""
-        view = self._view
+        view = self._state.get().view
         if not (view.config and view.credentials):
             return
         identity = view.config["identity"]
@@ -77,31 +80,50 @@ class ConsulReader:
         trust = client.trust_ca_text(view.credentials["ca.crt"], f"server.{view.config['datacenter']}.consul")
         with closing(client.Connection(host, int(port), TIMEOUT_S, trust)) as connection:
             rules = json.load(connection.get(f"/v1/connect/intentions/match?by=destination&name={identity}", headers))
-            view.intentions = [
+            intentions = [
                 (each["SourceName"], each.get("Action", ""))
                 for each in rules[identity] or ()
                 if not each.get("SourcePeer")
             ]
+            self._state.update_view(intentions=intentions)
             found = json.load(connection.get("/v1/agent/connect/ca/roots", headers))
             if not found["Roots"]:
                 raise ProgramError("the datacenter has no mesh CA yet")
-            view.trust_domain = found["TrustDomain"]
-            view.roots = "\n".join(each["RootCert"] for each in found["Roots"])
+            roots = "\n".join(each["RootCert"] for each in found["Roots"])
+            self._state.update_view(trust_domain=found["TrustDomain"], roots=roots)
             if time.monotonic() >= self._leaf_at:
                 leaf = json.load(connection.get(f"/v1/agent/connect/ca/leaf/{identity}", headers))
                 # Each server caches another certificate.
-                view.leaf = max(view.leaf or leaf, leaf, key=lambda each: each["ValidAfter"])
+                if not view.leaf or leaf["ValidAfter"] > view.leaf["ValidAfter"]:
+                    self._state.update_view(leaf=leaf)
                 self._leaf_at = time.monotonic() + LEAF_S
 
 
-def resolve_peers(view: View) -> None:
+def watch_peer(state: SharedState, identity: str, report: PeerReport) -> None:
+    """Poll a peer until it is removed. ``report`` is its current report in the state."""
+    with closing(PeerWatcher(identity)) as watcher:
+        while state.get().peers.get(identity) is report:
+            try:
+                latest = watcher.poll()
+            except Exception as error:  # noqa: BLE001 - without polls, the proxy would never fail over
+                log_bug("peer", error)
+                watcher.close()
+            else:
+                state.update_peer(identity, before=report, after=latest)
+                report = latest
+            time.sleep(USED_POLL_S if state.get().applied.is_used(identity) else SPARE_POLL_S)
+
+
+def resolve_peers(state: SharedState) -> None:
     """Resolve the Services through which peers are reached. Envoy would do that separately for each cluster."""
     missing = []
-    for host in {peer["host"] for peer in view.peers.values()}:
+    for host in {peer["host"] for peer in state.get().view.peers.values()}:
         try:
-            view.addresses = {**view.addresses, host: socket.gethostbyname(host)}
+            address = socket.gethostbyname(host)
         except OSError:
             missing.append(host)
+        else:
+            state.update_view(addresses={**state.get().view.addresses, host: address})
     if missing:
         raise ProgramError(f"can't resolve {', '.join(sorted(missing))}")
 
@@ -109,14 +131,15 @@ def resolve_peers(view: View) -> None:
 class KeyReader:
     """Reads the public keys of the issuers of JWTs, and repeats that every few minutes."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._keys: dict[tuple[str, str], str] = {}
         self._due: dict[tuple[str, str], float] = {}
 
     def __call__(self) -> None:
         """Read the keys that are missing or old."""
-        wanted = {each["name"]: (jwt["issuer"], jwt["keys"]) for each in self._view.exports if (jwt := each["jwt"])}
+        exports = self._state.get().view.exports
+        wanted = {each["name"]: (jwt["issuer"], jwt["keys"]) for each in exports if (jwt := each["jwt"])}
         failed = []
         for source in set(wanted.values()):
             if time.monotonic() >= self._due.get(source, 0):
@@ -125,7 +148,8 @@ class KeyReader:
                     self._due[source] = time.monotonic() + KEYS_S
                 except (OSError, HTTPException, ValueError, LookupError, TypeError) as error:
                     failed.append(f"{source[0]} ({type(error).__name__})")
-        self._view.jwks = {name: self._keys[source] for name, source in wanted.items() if source in self._keys}
+        jwks = {name: self._keys[source] for name, source in wanted.items() if source in self._keys}
+        self._state.update_view(jwks=jwks)
         if failed:
             raise ProgramError(f"can't read the keys of {', '.join(failed)}")
 

@@ -8,7 +8,7 @@ from functools import partial
 
 from meshkit.expose.pod import peers
 from meshkit.expose.pod.names import DRAINED, READY
-from meshkit.expose.pod.peers import Destination, PeerWatcher
+from meshkit.expose.pod.peers import Destination, PeerReport
 from meshkit.expose.pod.view import Import, View
 
 
@@ -33,9 +33,9 @@ Routings = Mapping[str, Routing]
 """The decisions by the key of the port."""
 
 
-def decide(view: View, port: Import, watchers: Mapping[str, PeerWatcher], before: Routing) -> Routing:
-    """Return the decision for a port. ``watchers`` has the peer in each serving datacenter."""
-    destinations = find_destinations(view, port, watchers)
+def decide(view: View, port: Import, reports: Mapping[str, PeerReport], before: Routing) -> Routing:
+    """Return the decision for a port. ``reports`` has the peer's report in each serving datacenter."""
+    destinations = find_destinations(view, port, reports)
     shares = view.rules.get("shares", {}).get(port["name"], {})
     choose = partial(
         peers.choose,
@@ -45,25 +45,29 @@ def decide(view: View, port: Import, watchers: Mapping[str, PeerWatcher], before
     )
     weights = peers.reserve(destinations, shares, choose)
     ready = {name: each for name, each in destinations.items() if each.state == READY}
-    silent = (name for name, each in watchers.items() if each.get_silence_s() > _get_outage_s(view, port, name))
-    lost = frozenset(silent if ready else ())
+    silent = frozenset(name for name, each in reports.items() if each.get_silence_s() > _get_outage_s(view, port, name))
+    lost = silent if ready else frozenset[str]()
     if port["protocol"] == "tcp":
         # An old proxy would answer a direct connection with an HTTP error, which the client would read as data.
-        weights = {name: weight for name, weight in weights.items() if watchers[name].is_old is not None}
-        is_tunneled = any(watchers[name].is_old for name in weights)
+        weights = {name: weight for name, weight in weights.items() if reports[name].is_old is not None}
+        is_tunneled = any(reports[name].is_old for name in weights)
         return Routing(weights, lost=lost, is_tunneled=is_tunneled, has_tunnels=is_tunneled or before.has_tunnels)
-    spares = ready.keys() - weights.keys() - shares.keys() if port["overflow"] else set()
-    old = frozenset(name for name, each in watchers.items() if each.is_old)
-    return Routing(weights, _sort_by_distance({name: ready[name] for name in spares}, before.spares), lost, old=old)
+    spares = {}
+    if port["overflow"]:
+        spares = {name: ready[name] for name in ready.keys() - weights.keys() - shares.keys()}
+    old = frozenset(name for name, each in reports.items() if each.is_old)
+    return Routing(weights, spares=_sort_by_distance(spares, before.spares), lost=lost, old=old)
 
 
-def find_destinations(view: View, port: Import, watchers: Mapping[str, PeerWatcher]) -> dict[str, Destination]:
+def find_destinations(view: View, port: Import, reports: Mapping[str, PeerReport]) -> dict[str, Destination]:
     """Return the state of a port in each serving datacenter."""
     return {
         name: Destination(
-            DRAINED if view.is_drained(port["name"], name) else each.get_state(port["key"]), each.rtt_s, each.detail
+            state=DRAINED if view.is_drained(port["name"], name) else each.get_state(port["key"]),
+            rtt_s=each.rtt_s,
+            detail=each.detail,
         )
-        for name, each in watchers.items()
+        for name, each in reports.items()
     }
 
 

@@ -15,6 +15,7 @@ from functools import partial
 
 from meshkit.expose.pod import hosts
 from meshkit.expose.pod.names import AGENT_PORT, NOT_ADMITTED, PROXY, READY
+from meshkit.expose.pod.state import SharedState
 from meshkit.expose.pod.view import Address, Export, Import, View
 
 PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
@@ -43,7 +44,7 @@ class Tests:
         """Run those tests that are due, and return all current failures. New ports wait for ``delay_s``."""
         now = time.monotonic()
         self._due = {key: self._due.get(key, now + delay_s) for key in tests}
-        due = sorted((key for key in tests if self._due[key] <= now), key=self._due.__getitem__)
+        due = sorted((key for key in tests if self._due[key] <= now), key=lambda key: self._due[key])
         results = _run_at_once({key: tests[key] for key in due[:CONCURRENT_TESTS]})
         failures = {key: why for key, why in self.failures.items() if key in tests and key not in results}
         doubts = {key: why for key, why in self.doubts.items() if key in tests and key not in results}
@@ -61,62 +62,71 @@ class Tests:
 class NameTester:
     """Resolves the name of each import, and connects to the proxies as a caller does."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._tests = Tests()
-        self.failures: dict[str, str] = {}
 
     def __call__(self) -> None:
         """Run the tests that are due. Skip missing Services, because DNS would cache that for callers too."""
-        ports = [each for each in self._view.imports if self._view.has_entrance(each)]
+        snapshot = self._state.get()
+        if not snapshot.has_started:  # until then, the imported Services may have no endpoints
+            return
+        view = snapshot.view
+        ports = [each for each in view.imports if view.has_entrance(each)]
         tests: dict[str, Test] = {each["key"]: partial(_test_name, each) for each in ports}
         if ports:
-            tests[PROXY] = self._test_proxies
+            tests[PROXY] = partial(_test_proxies, view)
         found = self._tests.run(tests, delay_s=INTERVAL_S)
-        self.failures = {each["key"]: why for each in ports if (why := found.get(each["key"]) or found.get(PROXY))}
-
-    def _test_proxies(self) -> str:
-        """Test the NetworkPolicy's rule for callers, because a connection through a Service may stay in this pod."""
-        pods = self._view.find_proxies()[:MAX_ADDRESSES]
-        why = next(filter(None, (_connect((address, AGENT_PORT), may_greet=False) for address, _ in pods)), "")
-        return why and f"{NOT_ADMITTED}{why}"
+        failures = {each["key"]: why for each in ports if (why := found.get(each["key"]) or found.get(PROXY))}
+        self._state.record(name_failures=failures)
 
 
 class ApplicationTester:
     """Connects to the pods of HTTP ports, and to all other servers while Envoy's connections to them fail."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._tests = Tests()
-        self._failed_connections: Mapping[str, int] = {}
         self._tested_connections: Mapping[str, int] = {}
-
-    def add_counters(self, counters: Mapping[str, int]) -> None:
-        """Take the numbers of Envoy's failed connections."""
-        keys = (each["key"] for each in self._view.exports)
-        self._failed_connections = {key: counters.get(f"cluster.app.{key}.upstream_cx_connect_fail", 0) for key in keys}
 
     def __call__(self) -> None:
         """Run the tests that are due."""
-        counts = self._failed_connections
+        snapshot = self._state.get()
+        view = snapshot.view
+        counts = snapshot.failed_connections
         suspects = {key for key, count in counts.items() if count > self._tested_connections.get(key, 0)}
         suspects |= self._tests.doubts.keys()
         self._tested_connections = counts
         tests: dict[str, Test] = {}
-        for each in self._view.exports:
+        for each in view.exports:
             is_harmless = each["protocol"] != "tcp" and not each["host"]
-            if self._view.get_state(each) == READY and (is_harmless or each["key"] in suspects):
-                tests[each["key"]] = partial(self._test, each)
-        self._view.failures = self._tests.run(tests, delay_s=0)
+            if view.get_state(each) == READY and (is_harmless or each["key"] in suspects):
+                tests[each["key"]] = partial(_test_application, view, each)
+        self._state.update_view(failures=self._tests.run(tests, delay_s=0))
 
-    def _test(self, export: Export) -> str:
-        """Return why no pod accepts a connection. Envoy tries other pods too, so one that accepts is enough."""
-        addresses = [(export["host"], export["port"])] if export["host"] else self._view.find_endpoints(export)
-        why = ""
-        for address in random.sample(addresses, min(len(addresses), MAX_ADDRESSES)):
-            if not (why := _connect(address, may_greet=export["protocol"] == "tcp")):
-                break
-        return why
+
+def count_failed_connections(view: View, counters: Mapping[str, int]) -> dict[str, int]:
+    """Return the number of Envoy's failed connections to the application of each export."""
+    keys = (each["key"] for each in view.exports)
+    return {key: counters.get(f"cluster.app.{key}.upstream_cx_connect_fail", 0) for key in keys}
+
+
+def _test_proxies(view: View) -> str:
+    """Test the NetworkPolicy's rule for callers, because a connection through a Service may stay in this pod."""
+    for address, _ in view.find_proxies()[:MAX_ADDRESSES]:
+        if why := _connect((address, AGENT_PORT), may_greet=False):
+            return f"{NOT_ADMITTED}{why}"
+    return ""
+
+
+def _test_application(view: View, export: Export) -> str:
+    """Return why no pod accepts a connection. Envoy tries other pods too, so one that accepts is enough."""
+    addresses = [(export["host"], export["port"])] if export["host"] else view.find_endpoints(export)
+    why = ""
+    for address in random.sample(addresses, min(len(addresses), MAX_ADDRESSES)):
+        if not (why := _connect(address, may_greet=export["protocol"] == "tcp")):
+            break
+    return why
 
 
 def _test_name(port: Import) -> str:
@@ -145,7 +155,7 @@ def _run_at_once(tests: Mapping[str, Test]) -> dict[str, str]:
     def run(key: str) -> None:
         results[key] = tests[key]()
 
-    threads = [threading.Thread(target=run, args=(key,), daemon=True) for key in tests]
+    threads = [threading.Thread(target=run, args=(key,), name="self-test", daemon=True) for key in tests]
     for thread in threads:
         thread.start()
     for thread in threads:

@@ -14,7 +14,8 @@ import time
 from collections.abc import Collection
 from contextlib import ExitStack, suppress
 
-from meshkit.expose.pod.view import Address, View
+from meshkit.expose.pod.state import SharedState
+from meshkit.expose.pod.view import Address
 
 INTERVAL_S = 0.4
 TIMEOUT_S = 0.3
@@ -27,32 +28,34 @@ RESET = struct.pack("ii", 1, 0)
 class PodChecker:
     """Finds the silent pods among the cluster's gateways and the namespace's proxies."""
 
-    def __init__(self, view: View) -> None:
-        self._view = view
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
         self._ended: set[Address] = set()
 
     def __call__(self) -> None:
         """Check all pods once. Ignore a pod that has refused a connection, because DNS lists it after its end."""
-        view = self._view
+        view = self._state.get().view
         groups = [set(group) for group in (view.gateway_pods, view.find_proxies()) if len(group) > 1]
         pods = set[Address]().union(*groups)
         accepted, refused = _connect(pods)
         silent = pods - accepted - refused
         if suspects := silent - view.silent_pods:
-            silent -= set[Address]().union(*_connect(suspects))
-        self._ended = (self._ended | refused) & pods - accepted
+            accepted_later, refused_later = _connect(suspects)
+            silent -= accepted_later | refused_later
+        self._ended = (self._ended | refused) & (pods - accepted)
         # If a whole group is silent, a policy blocks the checks, or this pod is the one that is cut off.
         found = {pod for group in groups if group & accepted for pod in group & silent}
-        view.silent_pods = frozenset(found - self._ended)
-        view.ended_pods = frozenset(self._ended)
+        lost = frozenset(found - self._ended)
+        if lost != view.silent_pods or self._ended != view.ended_pods:
+            self._state.update_view(silent_pods=lost, ended_pods=frozenset(self._ended))
 
 
-def resolve_gateways(view: View) -> None:
+def resolve_gateways(state: SharedState) -> None:
     """Read the addresses of the ready gateway pods. The official chart and older releases have no such DNS name."""
-    if pods := view.config.get("gateway_pods"):
+    if pods := state.get().view.config.get("gateway_pods"):
         with suppress(OSError):
             addresses = socket.gethostbyname_ex(pods["host"])[2]
-            view.gateway_pods = tuple((address, pods["port"]) for address in sorted(addresses))
+            state.update_view(gateway_pods=tuple((address, pods["port"]) for address in sorted(addresses)))
 
 
 def _connect(pods: Collection[Address]) -> tuple[set[Address], set[Address]]:
@@ -74,6 +77,8 @@ def _connect(pods: Collection[Address]) -> tuple[set[Address], set[Address]]:
                 pod, connection = key.data
                 selector.unregister(connection)
                 error = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-                if error in (0, errno.ECONNREFUSED):
-                    (refused if error else accepted).add(pod)
+                if not error:
+                    accepted.add(pod)
+                elif error == errno.ECONNREFUSED:
+                    refused.add(pod)
     return accepted, refused

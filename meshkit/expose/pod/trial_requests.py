@@ -84,7 +84,9 @@ def _test_tunnel(port: Import, connection: socket.socket) -> Json:
                 answer |= _leave(tunneled, second)
             if second and first is None and (first := _listen(connection, GREETER_S)):
                 answer |= _leave(connection, first)
-            return answer | {"error": CLOSED} if first == b"" and second != b"" else answer
+            if first == b"" and second != b"":
+                answer["error"] = CLOSED
+            return answer
 
 
 def _listen(connection: socket.socket, wait_s: float) -> bytes | None:

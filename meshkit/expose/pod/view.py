@@ -98,19 +98,19 @@ class Detour:
     """Each change moves new HTTP requests, or those of the agent, to new connections."""
 
 
-@dataclass
+@dataclass(frozen=True)
 class View:
-    """The agent's knowledge. Each field has one writing thread, which replaces the whole value."""
+    """What the agent has read and tested. Only the applied view has ``detours``."""
 
-    config: Json = field(default_factory=dict)
-    rules: Json = field(default_factory=dict)
+    config: Mapping[str, Any] = field(default_factory=dict)
+    rules: Mapping[str, Any] = field(default_factory=dict)
     credentials: Mapping[str, str] = field(default_factory=dict, repr=False)
-    slices: Sequence[Json] | None = None
-    services: Mapping[str, Json] = field(default_factory=dict, compare=False)
+    slices: Sequence[Mapping[str, Any]] | None = None
+    services: Mapping[str, Mapping[str, Any]] = field(default_factory=dict, compare=False)
     """The spec of each import's Service by name. It is empty if the Service doesn't exist."""
     trust_domain: str = ""
     roots: str = ""
-    leaf: Json = field(default_factory=dict, repr=False)
+    leaf: Mapping[str, Any] = field(default_factory=dict, repr=False)
     intentions: Sequence[tuple[str, str]] | None = None
     """The sources and actions of the intentions for this proxy, in the order of their precedence."""
     addresses: Mapping[str, str] = field(default_factory=dict)
@@ -157,10 +157,9 @@ class View:
     def has_old_pods(self) -> bool:
         """Return whether this namespace has proxies of commit 011abee6, which accept TCP only through tunnels."""
         return any(
-            endpoint.get("conditions", {}).get("serving") or not endpoint.get("conditions", {}).get("terminating")
-            for each in self.slices or ()
-            if each["metadata"]["labels"]["kubernetes.io/service-name"] == PROXY
-            and all(port.get("name") != NEW_PORT_NAME for port in each.get("ports") or ())
+            _may_serve(endpoint)
+            for each in self._list_slices(PROXY)
+            if all(port.get("name") != NEW_PORT_NAME for port in each.get("ports") or ())
             for endpoint in each.get("endpoints") or ()
         )
 
@@ -183,7 +182,10 @@ class View:
 
     def is_allowed(self, identity: str) -> bool:
         """Return whether the intentions let another proxy connect."""
-        return next((action == "allow" for source, action in self.intentions or () if source in (identity, "*")), False)
+        for source, action in self.intentions or ():
+            if source in (identity, "*"):
+                return action == "allow"
+        return False
 
     def get_spiffe_id(self, identity: str, datacenter: str) -> str:
         """Return the name in a proxy's certificate."""
@@ -196,13 +198,10 @@ class View:
         return sorted(
             {
                 (endpoint["addresses"][0], port["port"])
-                for each in self.slices or ()
-                if each["metadata"]["labels"]["kubernetes.io/service-name"] == export["service"]
-                and each["addressType"] == "IPv4"
+                for each in self._list_slices(export["service"])
                 for port in each.get("ports") or ()
                 if port.get("name", "") == export["port_name"] and port.get("port")
-                for endpoint in each.get("endpoints") or ()
-                if endpoint.get("conditions", {}).get(condition) is not False
+                for endpoint in _list_endpoints(each, condition)
             }
         )
 
@@ -233,10 +232,13 @@ class View:
         return [each["addresses"][0] for each in found[:1]]
 
     def _list_ready(self, service: str, condition: str = "ready") -> Iterator[Json]:
+        for each in self._list_slices(service):
+            yield from _list_endpoints(each, condition)
+
+    def _list_slices(self, service: str) -> Iterator[Mapping[str, Any]]:
         for each in self.slices or ():
-            if each["metadata"]["labels"]["kubernetes.io/service-name"] == service and each["addressType"] == "IPv4":
-                endpoints = each.get("endpoints") or ()
-                yield from (found for found in endpoints if found.get("conditions", {}).get(condition) is not False)
+            if each["metadata"]["labels"]["kubernetes.io/service-name"] == service:
+                yield each
 
     def get_state(self, export: Export) -> str:
         """Return whether an export is ready for requests, or why not."""
@@ -247,3 +249,16 @@ class View:
         if export["host"]:
             return NO_HOST if export["key"] in self.failed_hosts else READY
         return READY if self.find_endpoints(export) else NO_PODS
+
+
+def _list_endpoints(endpoint_slice: Mapping[str, Any], condition: str) -> list[Json]:
+    """Return the IPv4 endpoints whose condition is true or unset."""
+    if endpoint_slice["addressType"] != "IPv4":
+        return []
+    endpoints = endpoint_slice.get("endpoints") or ()
+    return [each for each in endpoints if each.get("conditions", {}).get(condition) is not False]
+
+
+def _may_serve(endpoint: Json) -> bool:
+    conditions = endpoint.get("conditions", {})
+    return bool(conditions.get("serving")) or not conditions.get("terminating")

@@ -43,8 +43,7 @@ def test_metrics_add_cut_connections_to_the_flow_of_their_caller():
     export = port | {"callers": {"a": "aks", "b": "eks"}, "jwt": None, "host": "db.example"}
     view = View({"datacenter": "eks", "imports": [port], "exports": [export]})
     found = {"state": "ready", "weight": 1, "rtt_s": 0.07, "detail": ""}
-    endings = Endings()
-    endings.cut.update({"from.db.5432.aks": 2, "from.db.5432.eks": 3, "to.db.5432.eks": 4})
+    endings = Endings(cut={"from.db.5432.aks": 2, "from.db.5432.eks": 3, "to.db.5432.eks": 4})
     page = counters.create_page(view, {"exports": {}, "imports": {"db.5432": {"eks": found}}}, {}, endings)
     text = counters.format_metrics("eks", page)
     assert re.findall(r'resets_total{src_cluster="(\w+)".*} (\d+)', text) == [("eks", "7"), ("aks", "2")]

@@ -10,7 +10,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 import pytest
 
 from meshkit.expose.pod import readers
-from meshkit.expose.pod.view import View
+from meshkit.expose.pod.state import SharedState
 from meshkit.pods.inside.client import trust_ca_text
 from meshkit.pods.inside.errors import ProgramError
 from probes.agent import tls
@@ -41,11 +41,12 @@ def issuer(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("keys", ["", "{}/keys"], ids=["OpenID configuration", "URL"])
 def test_keys_are_read_and_outlast_bad_response(issuer, tmp_path, keys):
-    view = View({"exports": [{"name": "api", "jwt": {"issuer": issuer, "keys": keys.format(issuer)}}]})
-    read = readers.KeyReader(view)
+    state = SharedState()
+    state.update_view(config={"exports": [{"name": "api", "jwt": {"issuer": issuer, "keys": keys.format(issuer)}}]})
+    read = readers.KeyReader(state)
     read()
-    assert json.loads(view.jwks["api"]) == KEYS
+    assert json.loads(state.get().view.jwks["api"]) == KEYS
     (tmp_path / "keys").write_text('{"keys": []}')
     with pytest.raises(ProgramError, match="can't read the keys"):
         read()
-    assert json.loads(view.jwks["api"]) == KEYS
+    assert json.loads(state.get().view.jwks["api"]) == KEYS

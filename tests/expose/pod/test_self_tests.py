@@ -7,7 +7,7 @@ import pytest
 
 from meshkit.expose.pod import hosts, self_tests
 from meshkit.expose.pod.names import REFUSED
-from meshkit.expose.pod.view import View
+from meshkit.expose.pod.state import SharedState
 
 FAILED = "cluster.app.web.80.upstream_cx_connect_fail"
 
@@ -32,7 +32,7 @@ def count_connections(server):
     return count
 
 
-def create_view(server, protocol):
+def create_state(server, protocol):
     export = {"key": "web.80", "name": "web", "protocol": protocol, "service": "web", "port_name": ""}
     endpoints = {
         "metadata": {"labels": {"kubernetes.io/service-name": "web"}},
@@ -40,31 +40,33 @@ def create_view(server, protocol):
         "ports": [{"port": server.getsockname()[1]}],
         "endpoints": [{"addresses": ["127.0.0.1"]}],
     }
-    return View(config={"datacenter": "eks", "exports": [export | {"host": "", "jwt": None}]}, slices=[endpoints])
+    state = SharedState()
+    state.update_view(config={"datacenter": "eks", "exports": [export | {"host": "", "jwt": None}]}, slices=[endpoints])
+    return state
 
 
 def test_idle_http_port_fails_after_two_tests_and_recovers_after_one(server):
-    view = create_view(server, "http")
-    tester = self_tests.ApplicationTester(view)
+    state = create_state(server, "http")
+    tester = self_tests.ApplicationTester(state)
     for expected in ({}, {"web.80": REFUSED}):
         tester()
-        assert view.failures == expected
+        assert state.get().view.failures == expected
     server.listen()
     tester()
-    assert view.failures == {}
+    assert state.get().view.failures == {}
 
 
 def test_tcp_port_gets_connections_only_after_envoy_has_failed(server):
-    view = create_view(server, "tcp")
-    tester = self_tests.ApplicationTester(view)
-    tester.add_counters({FAILED: 2})
+    state = create_state(server, "tcp")
+    tester = self_tests.ApplicationTester(state)
+    state.record(failed_connections=self_tests.count_failed_connections(state.get().view, {FAILED: 2}))
     for _ in range(3):
         tester()
-    assert view.failures == {"web.80": REFUSED}
+    assert state.get().view.failures == {"web.80": REFUSED}
     server.listen()
     for _ in range(3):
         tester()
-    assert (view.failures, count_connections(server)) == ({}, 1)
+    assert (state.get().view.failures, count_connections(server)) == ({}, 1)
 
 
 def test_name_is_resolved_only_while_its_service_leads_to_the_proxies(monkeypatch):
@@ -77,11 +79,14 @@ def test_name_is_resolved_only_while_its_service_leads_to_the_proxies(monkeypatc
     monkeypatch.setattr(self_tests, "INTERVAL_S", 0)
     monkeypatch.setattr(socket, "gethostbyname", resolve)
     port = {"key": "db.5432", "name": "db", "service": "db", "port": 5432, "listen": 21000, "protocol": "tcp"}
-    view = View(config={"imports": [port]}, services={"db": {}})
-    tester = self_tests.NameTester(view)
+    state = SharedState()
+    state.update_view(config={"imports": [port]}, services={"db": {}})
+    state.set_started()
+    tester = self_tests.NameTester(state)
     tester()
     assert names == []
-    view.services = {"db": {"selector": {"meshkit.dev/proxy": "true"}, "ports": [{"port": 5432, "targetPort": 21000}]}}
+    spec = {"selector": {"meshkit.dev/proxy": "true"}, "ports": [{"port": 5432, "targetPort": 21000}]}
+    state.update_view(services={"db": spec})
     tester()
     tester()
-    assert tester.failures == {"db.5432": "can't resolve the name (Name or service not known)"}
+    assert state.get().name_failures == {"db.5432": "can't resolve the name (Name or service not known)"}
