@@ -25,6 +25,15 @@ EPOCH = (1980, 1, 1, 0, 0, 0)
 INSIDE = "meshkit/pods/inside/*.py"
 """The pattern for the library that programs share."""
 
+LOG = "meshkit/pods/inside/log.py"
+ENTRY = """\
+from meshkit.pods.inside.log import log_uncaught_bugs
+log_uncaught_bugs()
+from {module} import main
+raise SystemExit(main())
+"""
+"""Each archive's ``__main__.py``. Each archive also gets the file ``LOG``, so that no bug logs a value."""
+
 LOADER = """\
 import os, sys, zipimport
 archive = os.memfd_create("meshkit")
@@ -103,8 +112,8 @@ class Program:
 
     def _read_files(self) -> list[tuple[str, bytes]]:
         """Return the names and contents of the archive's files, sorted by name."""
-        found = {"__main__.py": f"from {self.module} import main\n\nraise SystemExit(main())\n".encode()}
-        for pattern in self.files:
+        found = {"__main__.py": ENTRY.format(module=self.module).encode()}
+        for pattern in (LOG, *self.files):
             package, _, rest = pattern.partition("/")
             folder = _find_package(package)
             for path in folder.glob(rest):

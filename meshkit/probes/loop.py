@@ -13,6 +13,7 @@ from collections.abc import Callable, Generator
 from time import monotonic
 from typing import Any
 
+from meshkit.pods.inside.log import log_bug
 from meshkit.probes import poller
 from meshkit.probes.reasons import SPARED, ProbeFailed, format_one_line, get_errno_reason
 from meshkit.probes.sample import Sample
@@ -253,6 +254,7 @@ def _explain_failure(failure: Exception, phase: str) -> tuple[str, str]:
         return failure.reason, failure.detail
     if isinstance(failure, OSError):
         return get_errno_reason(failure.errno or 0, phase), format_one_line(f"{phase}: {failure.strerror or failure}")
+    log_bug("probe", failure)
     return "internal", format_one_line(f"{type(failure).__name__}: {failure}")
 
 
