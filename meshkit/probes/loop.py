@@ -255,7 +255,7 @@ def _explain_failure(failure: Exception, phase: str) -> tuple[str, str]:
     if isinstance(failure, OSError):
         return get_errno_reason(failure.errno or 0, phase), format_one_line(f"{phase}: {failure.strerror or failure}")
     log_bug("probe", failure)
-    return "internal", format_one_line(f"{type(failure).__name__}: {failure}")
+    return "internal", type(failure).__name__  # the message can contain a secret
 
 
 def _close(steps: Steps) -> None:

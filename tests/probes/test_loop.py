@@ -331,3 +331,11 @@ def test_wait_for_next_turn_lets_others_run_first(loop: Loop) -> None:
     drive(loop)
     assert order == ["a", "b"] * 3
     assert [record.reason for (record,) in ended] == ["ok", "ok"]
+
+
+def test_result_of_bug_has_no_value(loop: Loop) -> None:
+    def steps(_: Sample) -> Steps:
+        yield from ()
+        raise KeyError("a token")
+
+    assert start(loop, steps)[0].detail == "KeyError"
