@@ -27,6 +27,7 @@ RUN python -m venv /opt/meshkit \
 COPY --from=helm /helm.tar.gz ./
 RUN tar -xzf helm.tar.gz -C /opt/meshkit/bin --no-same-owner --strip-components 1 "linux-${TARGETARCH}/helm"
 COPY pyproject.toml README.md LICENSE ./
+COPY scripts/build_hook.py scripts/
 COPY certs certs/
 COPY charts charts/
 COPY meshkit meshkit/

@@ -19,6 +19,7 @@ from clusters import LONGEST_S, PAIR
 
 import image_files
 from meshkit import __version__
+from meshkit.pods import libraries
 
 pytestmark = pytest.mark.slow
 
@@ -108,6 +109,13 @@ def test_wheel_has_every_file(installation: Installation, source: str, place: st
     for name in tracked.split():
         found = installation.package / place / Path(name).relative_to(source)
         assert found.read_bytes() == (ROOT / name).read_bytes(), name
+
+
+def test_wheel_has_libraries_for_pods_with_licenses(installation: Installation) -> None:
+    licenses = installation.package.parent.glob("meshkit-*.dist-info/extra_metadata/licenses/*/LICENSE")
+
+    assert (installation.package / "pods/libraries.zip").read_bytes() == libraries.PATH.read_bytes()
+    assert {path.parent.name for path in licenses} >= {"dnspython", "h2", "hpack", "hyperframe"}
 
 
 def test_wheel_has_no_private_files(installation: Installation) -> None:

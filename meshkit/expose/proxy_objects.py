@@ -72,7 +72,7 @@ PROGRAM = Program(
     name="program",
     module="meshkit.expose.pod.main",
     files=(INSIDE, "meshkit/expose/pod/*.py", *GREETING_FILES),
-    is_compressed=False,  # so that all machines render the same objects
+    is_compressed=False,  # status compares the archive, and compressing it would take time
 )
 OLD_ENTRY = """\
 import os, sys

@@ -1,26 +1,29 @@
-"""Pack a program into a zip archive that Python 3.11 or later can run, so that it needs no image of its own."""
+"""Pack a program into a zip archive that Python 3.11 or later can run, so that it needs no image of its own.
+
+The archive is the same on every machine. meshkit's modules lose their comments, docstrings and blank lines, so that
+editing these restarts no pod. scripts/source-line finds the source of a line number from a pod's log.
+"""
 
 from __future__ import annotations
 
 import base64
 import hashlib
-import io
-import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from functools import cached_property
-from importlib.util import find_spec
 from pathlib import Path, PurePosixPath
 
 from meshkit.backends.base.kube import Execution, Kube, Manifest
 from meshkit.errors import MeshkitError
+from meshkit.pods import archive, libraries, source
+from meshkit.pods.archive import File
 
 MAX_BYTES = 1 << 20
 """Maximum size of a ConfigMap in bytes (MaxSecretSize in validation.go of Kubernetes' core API)."""
 
-EPOCH = (1980, 1, 1, 0, 0, 0)
-"""The earliest time that a zip file can store."""
+PACKAGE = Path(__file__).parents[1]
 
 INSIDE = "meshkit/pods/inside/*.py"
 """The pattern for the library that programs share."""
@@ -42,35 +45,29 @@ exec(zipimport.zipimporter(sys.path[0]).get_code("__main__"))
 class Program:
     """A program for pods. ``module`` has a function ``main``, which may return an exit code.
 
-    ``files`` are patterns that start with the name of an installed package. A package whose ``__init__.py`` matches
-    no pattern gets an empty one. Without compression, the archive's bytes don't depend on the version of zlib.
+    ``files`` are glob patterns for meshkit's modules. ``libraries`` and ``excluded`` are fnmatch patterns, whose ``*``
+    also matches slashes. A package whose ``__init__.py`` matches no pattern gets an empty one.
     """
 
     name: str
     module: str
     files: tuple[str, ...]
+    libraries: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
     is_compressed: bool = True
+    """Whether to compress meshkit's modules, which takes about a second for each megabyte."""
 
     @cached_property
     def archive(self) -> bytes:
-        """Return the zip archive. Raise MeshkitError if a package is not installed."""
-        method = zipfile.ZIP_DEFLATED if self.is_compressed else zipfile.ZIP_STORED
-        buffer = io.BytesIO()
-        with zipfile.ZipFile(buffer, "w") as file:
-            for name, content in self._read_files():
-                entry = zipfile.ZipInfo(name, EPOCH)
-                entry.create_system = 3  # Unix
-                entry.external_attr = 0o100644 << 16
-                file.writestr(entry, content, method)
-        return buffer.getvalue()
+        """Return the zip archive. Raise MeshkitError if meshkit's installation lacks a file."""
+        return archive.write(file.compress() if self.is_compressed else file for file in self._contents)
 
     @cached_property
     def digest(self) -> str:
-        """Return the hexadecimal SHA-256 of the archive's files, which doesn't depend on their compression."""
+        """Return the hexadecimal SHA-256 of the archive's files, without compressing them."""
         digest = hashlib.sha256()
-        for name, content in self._read_files():
-            digest.update(f"{name}\0{len(content)}\0".encode() + content)
+        for file in self._contents:
+            digest.update(f"{file.name}\0{len(file.content)}\0".encode() + file.content)
         return digest.hexdigest()
 
     @cached_property
@@ -101,26 +98,35 @@ class Program:
             execution.send(self.archive)
             yield execution
 
-    def _read_files(self) -> list[tuple[str, bytes]]:
-        """Return the names and contents of the archive's files, sorted by name."""
-        found = {"__main__.py": f"from {self.module} import main\n\nraise SystemExit(main())\n".encode()}
-        for pattern in self.files:
-            package, _, rest = pattern.partition("/")
-            folder = _find_package(package)
-            for path in folder.glob(rest):
-                name = f"{package}/{path.relative_to(folder)}"
-                if name not in self.excluded:
-                    found[name] = path.read_bytes()
-        empty = {f"{parent}/__init__.py": b"" for name in found for parent in PurePosixPath(name).parents[:-1]}
-        return sorted((empty | found).items())
+    @cached_property
+    def _contents(self) -> list[File]:
+        """Return the archive's files, sorted by name."""
+        entry = File("__main__.py", f"from {self.module} import main\n\nraise SystemExit(main())\n".encode())
+        matched = (entry, *_read_modules(self.files), *_read_libraries(self.libraries))
+        found = {file.name: file for file in matched if not self._is_excluded(file.name)}
+        packages = {parent for name in found for parent in PurePosixPath(name).parents[:-1]}
+        for name in (f"{package}/__init__.py" for package in packages):
+            found.setdefault(name, File(name, b""))
+        return [found[name] for name in sorted(found)]
+
+    def _is_excluded(self, name: str) -> bool:
+        return any(fnmatchcase(name, pattern) for pattern in self.excluded)
 
 
-def _find_package(package: str) -> Path:
-    """Return a package's directory without importing the package."""
-    spec = find_spec(package)
-    if spec is None or not spec.submodule_search_locations:
-        raise MeshkitError(
-            f"the Python package {package} is not installed",
-            hint="install meshkit with its dependencies, from a checkout: pip install .",
-        )
-    return Path(spec.submodule_search_locations[0])
+def _read_modules(patterns: Sequence[str]) -> Iterator[File]:
+    for pattern in patterns:
+        # Editors and macOS leave hidden files next to modules.
+        paths = [path for path in PACKAGE.glob(pattern.removeprefix("meshkit/")) if not path.name.startswith(".")]
+        if not paths:
+            raise MeshkitError(f"meshkit's installation has no file {pattern}", libraries.INSTALL_HINT)
+        for path in paths:
+            yield File(f"meshkit/{path.relative_to(PACKAGE).as_posix()}", source.strip(path.read_bytes()))
+
+
+def _read_libraries(patterns: Sequence[str]) -> Iterator[File]:
+    available = libraries.read_files() if patterns else []
+    for pattern in patterns:
+        files = [file for file in available if fnmatchcase(file.name, pattern)]
+        if not files:
+            raise MeshkitError(f"meshkit's libraries for pods have no file {pattern}", libraries.INSTALL_HINT)
+        yield from files

@@ -93,6 +93,22 @@ def test_setup_of_tools_needs_no_lab(checkout: Path, option: str, tools: str) ->
     assert option == "--tests" or "meshkit.lab.packages" not in calls
 
 
+@pytest.mark.parametrize("name", ["libraries.zip", "deflate.py"])
+def test_setup_builds_again_if_libraries_of_pods_may_be_outdated(checkout: Path, name: str) -> None:
+    changed = checkout / "meshkit/pods" / name
+    changed.parent.mkdir(parents=True)
+    changed.touch()
+    run_script(checkout, "setup", "--python")
+    (checkout / "calls").unlink()
+    changed.unlink()
+
+    done = run_script(checkout, "setup", "--python")
+
+    assert done.returncode == 0, done.stderr
+    (call,) = (checkout / "calls").read_text().splitlines()
+    assert call.endswith("-e .")
+
+
 def test_fast_tests_report_failed_stages(checkout: Path) -> None:
     for name in ("mypy", "pytest"):
         write_program(checkout / "prepared/bin" / name, "exit 1")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import base64
 import io
 import json
+import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -13,17 +15,28 @@ from dataclasses import replace
 
 import pytest
 
+from fakes.federation import described
 from fakes.local_pods import adapt_command
 from linux_only import needs_linux
 from meshkit.capture.live import container
 from meshkit.errors import MeshkitError
 from meshkit.expose import proxy_objects
-from meshkit.pods.program import EPOCH, MAX_BYTES
+from meshkit.model.exposure import Place
+from meshkit.pods import libraries
+from meshkit.pods.program import MAX_BYTES, PACKAGE
+from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.trace.exposed.collect import namespaces
 from meshkit.trace.plain.collect import agent
 
-SMALL = [container.PROGRAM, proxy_objects.PROGRAM, namespaces.PROGRAM, agent.PROGRAM]
+SMALL = [container.PROGRAM, proxy_objects.PROGRAM, namespaces.PROGRAM, agent.PROGRAM, transfers.PROGRAM]
+FEDERATION = described()
+PROXY_MODULE = "expose/pod/main.py"
+PRINT_AGENT = """
+import sys
+from meshkit.probes.control.agent_program import AGENT
+sys.stdout.buffer.write(AGENT.archive)
+"""
 IMPORT_ALL = """
 import importlib, sys, zipfile
 sys.path.insert(0, sys.argv[1])
@@ -38,6 +51,29 @@ def run_python(*arguments, **options):
     return subprocess.run([sys.executable, *arguments], capture_output=True, timeout=120, check=False, **options)
 
 
+@pytest.fixture
+def package(tmp_path, monkeypatch):
+    """Pack a copy of the proxy's modules, which a test can edit."""
+    for path in (path for pattern in proxy_objects.PROGRAM.files for path in PACKAGE.parent.glob(pattern)):
+        copy = tmp_path / path.relative_to(PACKAGE)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, copy)
+    monkeypatch.setattr("meshkit.pods.program.PACKAGE", tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def create_proxies(monkeypatch):
+    """Return a function that packs the program again, and returns the proxies' objects by kind and name."""
+
+    def create():
+        monkeypatch.setattr(proxy_objects, "PROGRAM", replace(proxy_objects.PROGRAM))
+        objects = proxy_objects.create_objects(FEDERATION, FEDERATION.primary, Place("aks", "shop"))
+        return {(each["kind"], each["metadata"]["name"]): each for each in objects}
+
+    return create
+
+
 @needs_linux("the programs of pods")
 @pytest.mark.parametrize("program", SMALL, ids=lambda each: each.module)
 def test_archive_has_all_imports(program, tmp_path):
@@ -47,12 +83,51 @@ def test_archive_has_all_imports(program, tmp_path):
 
 
 @pytest.mark.parametrize("program", [AGENT, proxy_objects.PROGRAM], ids=lambda each: each.module)
-def test_archive_is_reproducible_and_fits_into_config_map(program):
-    assert replace(program).archive == program.archive
-    assert len(program.archive) < MAX_BYTES
+def test_archive_leaves_room_in_config_map(program):
+    assert len(program.archive) < 0.8 * MAX_BYTES
+
+
+@pytest.mark.parametrize("program", [AGENT, *SMALL], ids=lambda each: each.module)
+def test_modules_need_no_docstrings(program):
     with zipfile.ZipFile(io.BytesIO(program.archive)) as file:
-        assert file.namelist() == sorted(file.namelist())
-        assert {entry.date_time for entry in file.infolist()} == {EPOCH}
+        own = [name for name in file.namelist() if name.startswith("meshkit/")]
+        assert [name for name in own if b"__doc__" in file.read(name)] == []
+
+
+def test_installed_libraries_do_not_change_archive(tmp_path):
+    for name in ("dns", "h2", "hpack", "hyperframe"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "__init__.py").write_text("__version__ = '99'\n")
+
+    done = run_python("-c", PRINT_AGENT, env=os.environ | {"PYTHONPATH": str(tmp_path)})
+
+    assert done.stdout == AGENT.archive, done.stderr
+
+
+def test_comments_and_docstrings_change_no_object_of_proxies(package, create_proxies):
+    before = create_proxies()
+    module = package / PROXY_MODULE
+    module.write_text("# A new comment\n\n" + module.read_text().replace('"""', '"""New words.\n\n', 1))
+
+    assert create_proxies() == before
+
+
+def test_line_endings_and_hidden_files_change_no_object_of_proxies(package, create_proxies):
+    before = create_proxies()
+    for path in list(package.rglob("*.py")):
+        path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+        path.with_name(f"._{path.name}").write_bytes(b"\0\5\x16\7\xff")
+
+    assert create_proxies() == before
+
+
+def test_code_changes_pod_template_of_proxies(package, create_proxies):
+    deployment = ("Deployment", proxy_objects.PROXY)
+    before = create_proxies()[deployment]["spec"]["template"]
+    module = package / PROXY_MODULE
+    module.write_text(module.read_text() + "LIMIT = 1\n")
+
+    assert create_proxies()[deployment]["spec"]["template"] != before
 
 
 def test_digest_depends_on_files_and_not_on_compression():
@@ -61,9 +136,11 @@ def test_digest_depends_on_files_and_not_on_compression():
     assert replace(program, excluded=("meshkit/capture/packet.py",)).digest != program.digest
 
 
-def test_missing_package_is_named():
-    with pytest.raises(MeshkitError, match="the Python package no_such_package is not installed"):
-        _ = replace(AGENT, files=("no_such_package/*.py",)).archive
+@pytest.mark.parametrize("change", [{"files": ("dns/*.py",)}, {"libraries": ("yaml/*",)}], ids=str)
+def test_pattern_never_matches_installed_package(change):
+    with pytest.raises(MeshkitError, match=r"no file (dns|yaml)/\*") as raised:
+        _ = replace(AGENT, **change).digest
+    assert raised.value.hint == libraries.INSTALL_HINT
 
 
 @needs_linux("the program of a pod")

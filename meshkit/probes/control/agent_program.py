@@ -1,6 +1,28 @@
-"""Declare the agent's program. dnspython's encryption is left out, because the image has no cryptography package."""
+"""Declare the agent's program."""
 
+from meshkit.pods.libraries import HTTP2
 from meshkit.pods.program import INSIDE, Program
+
+UNUSED_DNS = (
+    "dns/*async*",
+    "dns/_ddr.py",
+    "dns/_trio_backend.py",
+    "dns/btree*",
+    "dns/dnssec.py",
+    "dns/dnssecalgs/*",
+    "dns/e164.py",
+    "dns/nameserver.py",
+    "dns/query.py",
+    "dns/quic/*",
+    "dns/resolver.py",
+    "dns/transaction.py",
+    "dns/versioned.py",
+    "dns/win32util.py",
+    "dns/xfr.py",
+    "dns/zone.py",
+    "dns/zonefile.py",
+)
+"""dnspython's clients, zones and signatures. The agent only creates and parses messages."""
 
 AGENT = Program(
     name="agent",
@@ -18,12 +40,7 @@ AGENT = Program(
         "meshkit/probes/mechanisms/*.py",
         "meshkit/probes/nodes/*.py",
         "meshkit/protocols/*.py",
-        "h2/**/*.py",
-        "hpack/**/*.py",
-        "hyperframe/**/*.py",
-        "dns/*.py",
-        "dns/quic/*.py",
-        "dns/rdtypes/**/*.py",
     ),
-    excluded=("meshkit/compatibility/command_line.py",),
+    libraries=(*HTTP2, "dns/*"),
+    excluded=("meshkit/compatibility/command_line.py", *UNUSED_DNS),
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import io
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from meshkit.pods import libraries
 from meshkit.probes.control.agent_program import AGENT
 
 IMPORT_ALL = """
@@ -48,11 +50,27 @@ def test_archive_commands_have_help_without_packages(agent: Path, command: str) 
 
 
 def test_archive_contains_all_imports(agent: Path) -> None:
-    # A new version of a library could need a module that AGENT.files does not include.
+    # A new version of a library could need a module that AGENT does not include.
     done = isolated("-c", IMPORT_ALL, str(agent))
 
     assert done.returncode == 0, done.stderr
     assert {"meshkit.probes.mechanisms.tcp", "meshkit.probes.agent.daemon"} <= set(done.stdout.split())
+
+
+def test_no_module_imports_excluded_part_of_dnspython(agent: Path) -> None:
+    """Imports in functions count too, because dnspython has some."""
+    imported = set()
+    with zipfile.ZipFile(agent) as file:
+        excluded = {each.name for each in libraries.read_files()} - set(file.namelist())
+        for node in (node for name in file.namelist() for node in ast.walk(ast.parse(file.read(name)))):
+            if isinstance(node, ast.Import):
+                imported |= {alias.name for alias in node.names}
+            elif isinstance(node, ast.ImportFrom):
+                imported |= {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
+
+    assert "dns.message" in imported
+    modules = {name.removesuffix(".py").removesuffix("/__init__").replace("/", ".") for name in excluded}
+    assert sorted(imported & modules) == []
 
 
 def test_archive_answers_request(agent: Path) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 from meshkit.backends.base.kube import Execution, Kube
 from meshkit.errors import LostConnectionError, MeshkitError
 from meshkit.kubernetes import get_name
+from meshkit.pods.libraries import HTTP2
 from meshkit.pods.program import Program
 from meshkit.redaction.messages import redact
 from meshkit.runtime.repeats import repeated
@@ -27,10 +28,8 @@ PROGRAM = Program(
     files=(
         "meshkit/trace/plain/pod/*.py",
         "meshkit/protocols/*.py",
-        "h2/**/*.py",
-        "hpack/**/*.py",
-        "hyperframe/**/*.py",
     ),
+    libraries=HTTP2,
 )
 RESULTS = {Request: Attempt, Question: Lookup, messages.Traceroute: messages.Routers, Burst: messages.Plateau}
 MARGIN_S = 60.0
