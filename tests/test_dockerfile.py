@@ -7,6 +7,11 @@ import yaml
 
 from image_files import ROOT, list_context, list_instructions
 from meshkit.lab import downloads
+from meshkit.pods.images import DEFAULT_IMAGE
+
+
+def test_python_is_that_of_pods():
+    assert [f"PYTHON={DEFAULT_IMAGE}"] in list_instructions("ARG")
 
 
 def test_helm_is_that_of_lab():

@@ -47,6 +47,11 @@ def test_python3_for_benchmarks_has_no_compiled_modules(tmp_path: Path, monkeypa
     subprocess.run(["chroot", tmp_path, "/usr/local/bin/python3", "-Bc", PROGRAM], capture_output=True, check=True)
 
 
+def test_image_also_has_name_that_releases_pull() -> None:
+    (image,) = (image for image in images.catalog() if image.name == images.PYTHON)
+    assert "docker.io/library/python:3.13-slim" in image.names
+
+
 def _unpack(folder: Path) -> None:
     """Unpack the image's only layer."""
     (image,) = (image for image in images.catalog() if image.name == images.PYTHON)

@@ -39,7 +39,10 @@ PROXY_ENVOY = "docker.io/envoyproxy/envoy:v1.39.6"
 RELEASED_ENVOY = "docker.io/envoyproxy/envoy:v1.36.4"
 """The name that the federations of earlier releases use."""
 
-PYTHON = "docker.io/library/python:3.13-slim"
+PYTHON = "docker.io/library/python:3.13.15-slim-trixie"
+RELEASED_PYTHON = "docker.io/library/python:3.13-slim"
+"""The name that earlier releases and the guides' sample applications use."""
+
 ENVOY_PATH = "/usr/local/bin/envoy"
 LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
 ELF = b"\x7fELF"
@@ -94,7 +97,14 @@ def catalog() -> tuple[Image, ...]:
         ),
         Image(ENVOY, {ENVOY_PATH: toolchain.envoy()}, "101:101", (ENVOY_PATH,), aliases=(RELEASED_ENVOY,)),
         Image(PROXY_ENVOY, {ENVOY_PATH: toolchain.proxy_envoy()}, "101:101", (ENVOY_PATH,)),
-        Image(PYTHON, interpreter.files(), "0", ("/usr/local/bin/python3",), keeps_times=True),
+        Image(
+            PYTHON,
+            interpreter.files(),
+            "0",
+            ("/usr/local/bin/python3",),
+            keeps_times=True,
+            aliases=(RELEASED_PYTHON,),
+        ),
     )
 
 

@@ -526,7 +526,7 @@ spec:
             - {name: tmp, mountPath: /tmp}
         # Starts last. In a mesh, it has no readiness probe, because the pod must be ready even if the agent does not respond.
         - name: agent
-          image: docker.io/library/python:3.13-slim
+          image: docker.io/library/python:3.13.15-slim-trixie
           imagePullPolicy: IfNotPresent
           command: [python3, /agent/agent.zip, serve, --config, /config/agent.json]
           ports:
