@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -40,6 +41,9 @@ exec(zipimport.zipimporter(sys.path[0]).get_code("__main__"))
 """
 """Python code that reads an archive from stdin into memory and runs it. The last argument is the archive's size."""
 
+_PACKING = threading.Lock()
+"""From Python 3.12, ``cached_property`` has no lock, so the thread of each cluster would pack the program again."""
+
 
 @dataclass(frozen=True)
 class Program:
@@ -57,18 +61,17 @@ class Program:
     is_compressed: bool = True
     """Whether to compress meshkit's modules, which takes about a second for each megabyte."""
 
-    @cached_property
+    @property
     def archive(self) -> bytes:
         """Return the zip archive. Raise MeshkitError if meshkit's installation lacks a file."""
-        return archive.write(file.compress() if self.is_compressed else file for file in self._contents)
+        with _PACKING:
+            return self._archive
 
-    @cached_property
+    @property
     def digest(self) -> str:
         """Return the hexadecimal SHA-256 of the archive's files, without compressing them."""
-        digest = hashlib.sha256()
-        for file in self._contents:
-            digest.update(f"{file.name}\0{len(file.content)}\0".encode() + file.content)
-        return digest.hexdigest()
+        with _PACKING:
+            return self._digest
 
     @cached_property
     def binary_data(self) -> dict[str, str]:
@@ -97,6 +100,17 @@ class Program:
         with kube.exec(pod, namespace, container, self.create_loader_command(*arguments)) as execution:
             execution.send(self.archive)
             yield execution
+
+    @cached_property
+    def _archive(self) -> bytes:
+        return archive.write(file.compress() if self.is_compressed else file for file in self._contents)
+
+    @cached_property
+    def _digest(self) -> str:
+        digest = hashlib.sha256()
+        for file in self._contents:
+            digest.update(f"{file.name}\0{len(file.content)}\0".encode() + file.content)
+        return digest.hexdigest()
 
     @cached_property
     def _contents(self) -> list[File]:

@@ -11,6 +11,7 @@ import socket
 import subprocess
 import sys
 import zipfile
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
@@ -128,6 +129,14 @@ def test_code_changes_pod_template_of_proxies(package, create_proxies):
     module.write_text(module.read_text() + "LIMIT = 1\n")
 
     assert create_proxies()[deployment]["spec"]["template"] != before
+
+
+def test_threads_share_one_archive():
+    program = replace(agent.PROGRAM)
+    with ThreadPoolExecutor(4) as pool:
+        archives = list(pool.map(lambda _: program.archive, range(4)))
+
+    assert all(each is archives[0] for each in archives)
 
 
 def test_digest_depends_on_files_and_not_on_compression():
