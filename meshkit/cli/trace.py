@@ -74,7 +74,9 @@ class PlainOptions:
     ] = "auto"
     image: Annotated[
         str,
-        typer.Option("--image", metavar="IMAGE", help="Image with Python 3.11 or later (default: python:3.13-slim)."),
+        typer.Option(
+            "--image", metavar="IMAGE", help="Image with Python 3.11 or later (default: python:3.13.15-slim-trixie)."
+        ),
     ] = ""
     ca_file: Annotated[
         Path | None, typer.Option(metavar="FILE", help="CA certificates that the application trusts, in PEM format.")

@@ -50,7 +50,8 @@ class AgentOptions:
         typer.Option(
             "--image",
             metavar="IMAGE",
-            help="Image with Python 3.11 or later, for agents without a federation (default: python:3.13-slim).",
+            help="Image with Python 3.11 or later, for agents without a federation "
+            "(default: python:3.13.15-slim-trixie).",
         ),
     ] = ""
     yes: Yes = False
