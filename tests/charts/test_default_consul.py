@@ -52,10 +52,11 @@ def test_consul_gets_recorded_settings(golden, chart):
     runner.run(mesh.context())
     service_failover.write(mesh.context(), ServiceFailover("api", ("eks", "aks")))
     store = mesh.wan.store("aks")
+    tokens = sorted(store.tokens.values(), key=lambda token: token["Description"])  # they are written concurrently
     found = {
         "entries": [_omit(entry, "CreateIndex", "ModifyIndex") for _, entry in sorted(store.entries.items())],
         "policies": {name: policy["Rules"].strip().splitlines() for name, policy in store.policies.items()},
-        "tokens": [_omit(token, "AccessorID") for token in store.tokens.values()],
+        "tokens": [_omit(token, "AccessorID") for token in tokens],
     }
     golden(f"{FOLDER}/settings-{chart}.yaml", yaml.safe_dump(found, width=120))
 
