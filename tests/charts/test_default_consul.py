@@ -52,7 +52,7 @@ def test_consul_gets_recorded_settings(golden, chart):
     runner.run(mesh.context())
     service_failover.write(mesh.context(), ServiceFailover("api", ("eks", "aks")))
     store = mesh.wan.store("aks")
-    tokens = sorted(store.tokens.values(), key=lambda token: token["Description"])  # they are written concurrently
+    tokens = sorted(store.tokens.values(), key=lambda token: token.get("Description", ""))  # written concurrently
     found = {
         "entries": [_omit(entry, "CreateIndex", "ModifyIndex") for _, entry in sorted(store.entries.items())],
         "policies": {name: policy["Rules"].strip().splitlines() for name, policy in store.policies.items()},
