@@ -13,6 +13,7 @@ HTTP, LOOPBACK, BACKLOG, PROXY_PROTOCOL, GREETING, SILENT, FORWARD_PROXY = 8080,
 TLS, EXPIRED, EXPIRING, MUTUAL, RESETTING, PICKY = 7443, 7444, 7445, 7446, 7007, 7447
 COUNTER = itertools.count()
 ADMITTED = [0.0]
+CHUNKS = {"stream": b"5\r\nhello\r\n", "invalid": b"zz\r\nhello\r\n0\r\n\r\n"}
 
 
 def limit_rate():
@@ -37,7 +38,10 @@ def respond(connection, stream):
         status = int(path) if path.isdigit() else 500 if path == "flaky" and next(COUNTER) % 4 == 3 else 200
         status = limit_rate() if path == "limited" else status
         body = b"RBAC: access denied" if path == "0403" else b"x" * (200_000 if path == "large" else 5)
-        length = "Transfer-Encoding: chunked" if path == "stream" else f"Content-Length: {len(body) + (path == 'cut')}"
+        length = f"Content-Length: {len(body) + (path == 'cut')}"
+        if path in CHUNKS:
+            length = "Transfer-Encoding: chunked"
+            body = CHUNKS[path]
         location = {"301": "/200", "303": "/307", "307": "/303", "308": "http://login.test/"}.get(path, "/302")
         connection.sendall(f"HTTP/1.1 {status} X\r\nLocation: {location}\r\n{length}\r\n\r\n".encode() + body)
         if path == "cut":

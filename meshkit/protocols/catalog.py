@@ -52,7 +52,7 @@ def recognize(data: bytes) -> str:
 
 
 def start(protocol: str, hello: Hello, inbox: Inbox) -> Exchange:
-    """Return a protocol's exchange. ``inbox`` has what the server has sent so far. HTTP/1 has no exchange here."""
+    """Return a protocol's exchange. ``inbox`` has what the server has sent so far. HTTP/1 has only a parser."""
     module = import_module(f"meshkit.protocols.{protocol}")  # h2 needs time and memory in the user's pod
     exchange: Exchange = module.exchange(hello, inbox)
     return exchange

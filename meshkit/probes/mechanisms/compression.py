@@ -7,8 +7,9 @@ from collections.abc import Generator
 from typing import Any
 
 from meshkit.probes.loop import Wait, wait_for_next_turn
-from meshkit.probes.mechanisms.http1 import HttpResponse, split_list
+from meshkit.probes.mechanisms.response import HttpResponse
 from meshkit.probes.reasons import ProbeFailed
+from meshkit.protocols.http1 import split_list
 
 MAX_BYTES = 16 << 20
 """Maximum size of a decompressed body, even if ``max_bytes`` is higher."""
@@ -44,7 +45,7 @@ def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes
 
 def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes]:
     # Some servers send deflate without the header of RFC 1950. Adding 32 makes zlib detect its own or gzip's header.
-    is_raw = coding == "deflate" and (int.from_bytes(data[:2], "big") % 31 or not data or data[0] % 16 != zlib.DEFLATED)
+    is_raw = coding == "deflate" and not _has_zlib_header(data)
     inflater = zlib.decompressobj(-zlib.MAX_WBITS if is_raw else zlib.MAX_WBITS + 32)
     body = bytearray()
     while not inflater.eof and (part := inflater.decompress(data, STEP)):
@@ -55,3 +56,11 @@ def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes
         if not inflater.eof:
             yield wait_for_next_turn()
     return bytes(body)
+
+
+def _has_zlib_header(data: bytes) -> bool:
+    """Return whether the data starts with the method deflate and a valid check value (RFC 1950, 2.2)."""
+    if not data:
+        return False
+    method = data[0] & 0x0F
+    return method == zlib.DEFLATED and int.from_bytes(data[:2], "big") % 31 == 0

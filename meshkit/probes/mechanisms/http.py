@@ -13,8 +13,8 @@ from typing import Any, ClassVar
 
 from meshkit.probes.loop import Steps, Wait
 from meshkit.probes.mechanisms import compression, http1, pattern
-from meshkit.probes.mechanisms.http1 import Body, HttpResponse
 from meshkit.probes.mechanisms.request import REDIRECTS, HttpRequest, build_request
+from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, open_stream
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
 from meshkit.probes.probe_resources import ProbeResources

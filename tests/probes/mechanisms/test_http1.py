@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Generator
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -16,6 +15,7 @@ from meshkit.probes.loop import ITEMS_PER_TURN, WAIT_FOR_KEY, Wait
 from meshkit.probes.mechanisms import http1
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.request import build_request
+from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
 from probes import responders
@@ -62,20 +62,8 @@ def test_body_is_read_with_any_framing(answer: bytes, byte_by_byte: bool, stays:
 
 
 def test_body_can_arrive_after_header() -> None:
-    parts = iter([b"HTTP/1.1 200 OK\r\n\r\n", b"hello", b""])
-
-    class Stream:
-        def receive(self) -> Generator[Wait, Any, bytes]:
-            yield from ()
-            return next(parts)
-
-    def read() -> Generator[Wait, Any, None]:
-        reader = http1.ResponseReader(Stream())  # type: ignore[arg-type]
-        yield from reader.read_until()
-        yield from reader.move_all(body)
-
-    body = http1.Body(limit=100, keep=100)
-    assert list(read()) == []
+    body = Body(limit=100, keep=100)
+    assert list(_exchange([OK + b"\r\n", b"hello"], body)) == []
     assert body.kept == b"hello"
 
 
@@ -215,6 +203,10 @@ class _Script:
         pass
 
 
+def _exchange(parts: list[bytes], body: Body) -> Generator[Wait, Any, HttpResponse]:
+    return http1.exchange(_Script(parts), Sample(), build_request("GET", "http://a/", (), ""), body)
+
+
 PIECES = st.sampled_from(
     [OK, CHUNKED, b"\r\n", b"\r\n\r\n", b"HTTP/1.1 ", b"Content-Length: 3\r\n", b"0\r\n", b"3\r\n", b"abc", b"\n", b":"]
 )
@@ -222,7 +214,7 @@ PIECES = st.sampled_from(
 
 @given(st.lists(PIECES | st.binary(min_size=1, max_size=20), min_size=1, max_size=12))
 def test_any_bytes_cause_response_or_reason(parts: list[bytes]) -> None:
-    steps = http1.exchange(_Script(parts), Sample(), build_request("GET", "http://a/", (), ""), http1.Body(1000, 10))
+    steps = _exchange(parts, Body(1000, 10))
     ended = ""
     try:
         next(steps)
@@ -234,8 +226,6 @@ def test_any_bytes_cause_response_or_reason(parts: list[bytes]) -> None:
 
 
 def test_many_chunks_do_not_block_other_probes() -> None:
-    reader = http1.ResponseReader(SimpleNamespace())  # all data has arrived, so the stream must not be read
-    reader.data += b"1\r\nx\r\n" * 10_000 + b"0\r\n"
-    waits = list(http1._read_chunks(reader, http1.Body(1 << 20, 0)))
+    waits = list(_exchange([CHUNKED + b"1\r\nx\r\n" * 10_000 + b"0\r\n\r\n"], Body(1 << 20, 0)))
     assert {where for where, *_ in waits} == {WAIT_FOR_KEY}
     assert len(waits) >= 10_000 // ITEMS_PER_TURN

@@ -9,13 +9,20 @@ from contextlib import suppress
 from http import HTTPStatus
 
 from meshkit.protocols import catalog
+from meshkit.protocols.http1 import Framing, Head, InvalidResponseError, ResponseParser, parse_status
 from meshkit.trace.plain.pod import messages
 from meshkit.trace.plain.pod.messages import CLIENT, Attempt, Request
 
 QUIET_S = 0.5
 """How long to wait for more of a response without a length."""
 
-MAX_HEAD = 65_536
+DOWNLOAD_S = 2.0
+"""How long to read a body that keeps arriving."""
+
+RECEIVE_BYTES = 65_536
+SEARCHED_BYTES = 65_536
+"""How much of a response is compared with MARKERS and LOGIN."""
+
 MAX_LOCATION = 2048
 TLS_ALERT = b"\x15\x03"
 MARKERS = {
@@ -30,13 +37,69 @@ LOGIN = rb"(?is)^\S+ (40[17]|40[03].*(authenticat|anonymous|credential|missing.{
 
 RELAYED = ("x-envoy-upstream-service-time", "x-kong-upstream-latency")
 
+HARMLESS_ERRORS: dict[Framing, tuple[type[OSError], ...]] = {
+    "length": (),
+    "chunks": (TimeoutError,),
+    "close": (OSError,),
+}
+"""The errors that end the download of a body without failing the request."""
+
+
+class _Response:
+    """A response that arrives on a blocking socket. Reading raises OSError, EOFError or InvalidResponseError."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self.start = b""
+        """The first bytes from the server, which show its protocol."""
+        self.body = b""
+        """The first bytes of the body."""
+        self.length = 0
+        """The number of bytes of the body that have arrived."""
+        self._connection = connection
+        self._parser = ResponseParser()
+
+    def read_head(self) -> Head:
+        """Return the head, which must arrive within the socket's timeout."""
+        until = time.monotonic() + (self._connection.gettimeout() or 0)
+        while (head := self._parser.read_head()) is None:
+            if time.monotonic() > until:
+                raise TimeoutError
+            self._receive()
+        return head
+
+    def read_body(self, max_bytes: int) -> None:
+        """Read the body, or its start. A body without a length may be an endless stream, so it may pause."""
+        parser = self._parser
+        until = time.monotonic() + DOWNLOAD_S
+        self._parse_body()
+        if parser.framing != "length":
+            self._connection.settimeout(QUIET_S)
+        with suppress(*HARMLESS_ERRORS[parser.framing]):
+            while not parser.has_ended and self.length < max_bytes and time.monotonic() < until:
+                self._receive()
+                self._parse_body()
+
+    def _receive(self) -> None:
+        data = self._connection.recv(RECEIVE_BYTES)
+        self.start = _append(self.start, data)
+        self._parser.add_received(data)
+
+    def _parse_body(self) -> None:
+        while part := self._parser.read_body():
+            self.length += len(part)
+            self.body = _append(self.body, part)
+
 
 def open_tunnel(connection: socket.socket, request: Request, attempt: Attempt) -> None:
     """Ask an HTTP proxy for a connection to the destination. Raise OSError if the proxy refuses."""
     attempt.stage = "tunnel"
     target = request.authority if re.search(r":\d+$", request.authority) else f"{request.authority}:443"
     connection.sendall(_format_head(f"CONNECT {target}", {"Host": target, **_get_login(request)}))
-    if (status := _parse_status(_read_head(connection))) != HTTPStatus.OK:
+    try:
+        status = _Response(connection).read_head().status
+    except InvalidResponseError:
+        status = 0
+    if status != HTTPStatus.OK:
         attempt.status = status
         raise OSError(f"status {status}")
 
@@ -44,7 +107,7 @@ def open_tunnel(connection: socket.socket, request: Request, attempt: Attempt) -
 def get(connection: socket.socket, request: Request, attempt: Attempt) -> None:
     """Send the request, and a second one after ``idle_s``. Clients notice if the connection ends meanwhile."""
     _get_once(connection, request, attempt)
-    if not request.idle_s:
+    if attempt.error or not request.idle_s:
         return
     connection.settimeout(request.idle_s)
     try:
@@ -57,39 +120,67 @@ def get(connection: socket.socket, request: Request, attempt: Attempt) -> None:
 
 
 def _get_once(connection: socket.socket, request: Request, attempt: Attempt) -> None:
-    url = f"{request.scheme}://{request.authority}{request.path}"
-    is_for_proxy = request.is_proxied and request.scheme == "http"
-    fields = {
-        "Host": "" if request.is_bare else request.authority,
-        "X-Forwarded-Proto": request.forwarded_scheme,
-        "X-Padding": "x" * request.padding,
-        **(_get_login(request) if is_for_proxy else {}),
-    }
     began = time.monotonic()
     connection.settimeout(request.timeout_s)
-    connection.sendall(_format_head(f"GET {url if is_for_proxy else request.path}", fields))
-    data = _read_head(connection)
-    attempt.response_s = time.monotonic() - began
-    attempt.received = len(data)
-    attempt.status = _parse_status(data)
-    if not attempt.status:
-        note_foreign(attempt, data, messages.NOT_HTTP)
+    connection.sendall(_format_get(request))
+    response = _Response(connection)
+    try:
+        head = response.read_head()
+    except InvalidResponseError as error:
+        attempt.response_s = time.monotonic() - began
+        _note_invalid_head(attempt, response.start, error)
         return
+    attempt.response_s = time.monotonic() - began
+    _note_head(attempt, head)
+    try:
+        response.read_body(request.max_bytes)
+    except InvalidResponseError as error:
+        _note_invalid(attempt, error)
+        return
+    finally:
+        attempt.received = response.length
+    _note_page(attempt, request, _append(head.raw + b"\r\n\r\n", response.body))
+
+
+def _note_status(attempt: Attempt, status: int) -> None:
     attempt.stage = "body"
     attempt.protocol = "http"
     attempt.is_answer = True
-    attempt.head_bytes = len(data.partition(b"\r\n\r\n")[0])
-    attempt.is_relayed = any(_get_header(data, name) for name in RELAYED)
-    attempt.sets_cookie = bool(_get_header(data, "set-cookie"))
-    if HTTPStatus.MOVED_PERMANENTLY <= attempt.status < HTTPStatus.BAD_REQUEST:
-        location = _get_header(data, "location")
+    attempt.status = status
+
+
+def _note_head(attempt: Attempt, head: Head) -> None:
+    _note_status(attempt, head.status)
+    attempt.head_bytes = len(head.raw)
+    attempt.is_relayed = any(head.headers.get(name) for name in RELAYED)
+    attempt.sets_cookie = bool(head.headers.get("set-cookie"))
+    if HTTPStatus.MOVED_PERMANENTLY <= head.status < HTTPStatus.BAD_REQUEST:
+        location = head.headers.get("location", "")
         attempt.location = location if len(location) <= MAX_LOCATION else ""
-    data = _read_body(connection, request, attempt, data)
+
+
+def _note_page(attempt: Attempt, request: Request, page: bytes) -> None:
+    """Record the meaning of a well-known response. ``page`` has the head and the start of the body."""
     is_refused = attempt.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)
-    attempt.needs_login = bool(re.search(LOGIN, data)) or (is_refused and attempt.asks_certificate)
-    attempt.marker = next((marker for marker, pattern in MARKERS.items() if re.search(pattern, data)), "")
-    if attempt.location in (url, request.path) and not attempt.sets_cookie:
+    attempt.needs_login = bool(re.search(LOGIN, page)) or (is_refused and attempt.asks_certificate)
+    attempt.marker = next((marker for marker, pattern in MARKERS.items() if re.search(pattern, page)), "")
+    if attempt.location in (_get_url(request), request.path) and not attempt.sets_cookie:
         attempt.marker = messages.LOOP
+
+
+def _note_invalid_head(attempt: Attempt, data: bytes, error: InvalidResponseError) -> None:
+    """Record another protocol, unless a status line shows that the server speaks HTTP."""
+    attempt.received = len(data)
+    if status := parse_status(data):
+        _note_status(attempt, status)
+        _note_invalid(attempt, error)
+    else:
+        note_foreign(attempt, data, messages.NOT_HTTP)
+
+
+def _note_invalid(attempt: Attempt, error: InvalidResponseError) -> None:
+    attempt.error = messages.INVALID_HTTP
+    attempt.reply = error.text
 
 
 def note_foreign(attempt: Attempt, data: bytes, error: str) -> None:
@@ -104,6 +195,23 @@ def _get_login(request: Request) -> dict[str, str]:
     return {"Proxy-Authorization": f"Basic {request.proxy_login}"} if request.proxy_login else {}
 
 
+def _get_url(request: Request) -> str:
+    return f"{request.scheme}://{request.authority}{request.path}"
+
+
+def _format_get(request: Request) -> bytes:
+    target = request.path
+    fields = {
+        "Host": "" if request.is_bare else request.authority,
+        "X-Forwarded-Proto": request.forwarded_scheme,
+        "X-Padding": "x" * request.padding,
+    }
+    if request.is_proxied and request.scheme == "http":
+        target = _get_url(request)
+        fields |= _get_login(request)
+    return _format_head(f"GET {target}", fields)
+
+
 def _format_head(start: str, fields: dict[str, str]) -> bytes:
     """Return a request without the fields that are empty."""
     fields = {**fields, "User-Agent": CLIENT, "Accept": "*/*"}
@@ -111,50 +219,8 @@ def _format_head(start: str, fields: dict[str, str]) -> bytes:
     return "\r\n".join((f"{start} HTTP/1.1", *lines, "", "")).encode()
 
 
-def _read_head(connection: socket.socket) -> bytes:
-    until = time.monotonic() + (connection.gettimeout() or 0)
-    data = b""
-    while b"HTTP/".startswith(data[:5]) and not re.search(rb"\n\r?\n", data) and len(data) < MAX_HEAD:
-        if time.monotonic() > until:
-            raise TimeoutError
-        data = re.sub(rb"(?s)^(HTTP/1.1 10[023].*?\r\n\r\n)+", b"", data + _receive(connection))
-    return data
-
-
-def _read_body(connection: socket.socket, request: Request, attempt: Attempt, data: bytes) -> bytes:
-    """Read the rest of a response, and return its start. A response without a length may be an endless stream."""
-    length = _get_header(data, "content-length")
-    part = re.split(rb"\n\r?\n", data, maxsplit=1)[-1]
-    has_length = bool(re.fullmatch(r"[0-9]{1,18}", length))
-    is_chunked = bool(_get_header(data, "transfer-encoding"))
-    wanted = min(int(length), request.max_bytes) if has_length else request.max_bytes
-    attempt.received = len(part)
-    if attempt.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
-        return data
-    until = time.monotonic() + 4 * QUIET_S
-    connection.settimeout(request.timeout_s if has_length else QUIET_S)
-    with suppress(*(() if has_length else (TimeoutError,) if is_chunked else (OSError, EOFError))):
-        while attempt.received < wanted and time.monotonic() < until:
-            if is_chunked and part.endswith(b"\r\n\r\n"):
-                break
-            new = _receive(connection)
-            attempt.received += len(new)
-            data = (data + new)[:MAX_HEAD]
-            part = part[-4:] + new
-    return data
-
-
-def _receive(connection: socket.socket) -> bytes:
-    if data := connection.recv(MAX_HEAD):
-        return data
-    raise EOFError
-
-
-def _parse_status(data: bytes) -> int:
-    found = re.match(rb"HTTP/\S+ (\d{3})", data)
-    return int(found[1]) if found else 0
-
-
-def _get_header(data: bytes, name: str) -> str:
-    found = re.search(rf"(?im)^{name}:(.*)", data.partition(b"\r\n\r\n")[0].decode("latin-1"))
-    return found[1].strip() if found else ""
+def _append(start: bytes, more: bytes) -> bytes:
+    """Return the first SEARCHED_BYTES of both parts."""
+    if len(start) >= SEARCHED_BYTES:
+        return start[:SEARCHED_BYTES]
+    return start + more[: SEARCHED_BYTES - len(start)]

@@ -25,6 +25,7 @@ NO_HOST = "host unreachable"
 PROHIBITED = "prohibited"
 NO_PORT = "no free local port"
 NOT_HTTP = "not HTTP"
+INVALID_HTTP = "invalid HTTP response"
 FOREIGN = "other protocol"
 NXDOMAIN = dns.NXDOMAIN
 NO_DATA = dns.NO_DATA
@@ -96,7 +97,7 @@ class Attempt:
     is_answer: bool = False
     """Whether the server answered a request, so that more than the connection was tested."""
     reply: str = ""
-    """The server's version or its own error, in protocols other than HTTP."""
+    """The server's version or its own error, in protocols other than HTTP. With INVALID_HTTP, the response's defect."""
     needs_login: bool = False
     asks_certificate: bool = False
     is_relayed: bool = False
@@ -130,6 +131,8 @@ class Attempt:
 
     def __str__(self) -> str:
         title = TITLES.get(self.protocol, "")
+        if self.error == INVALID_HTTP:
+            return f"{self.error}: {self.reply}"
         if self.error:
             is_recognized = self.error in (NOT_HTTP, FOREIGN) and self.protocol not in ("", UNKNOWN)
             return f"{self.stage}: {self.error}" + (f" (the server speaks {title})" if is_recognized else "")
