@@ -31,6 +31,11 @@ def test_training_writes_weights(tmp_path: Path) -> None:
     assert json.loads(file.read_text())["accuracy"] > 0.8
 
 
+def test_bench_http_parser_measures_both_parsers(tmp_path: Path) -> None:
+    figures = run_benchmark("bench-http-parser", tmp_path)
+    assert [min(rates["meshkit"], rates["h11"]) > 0 for rates in figures.values()] == [True, True]
+
+
 @pytest.mark.long
 def test_bench_probes_measures_meshkit(tmp_path: Path) -> None:
     figures = run_benchmark("bench-probes", tmp_path, "--alone")
