@@ -17,12 +17,14 @@ from meshkit.probes.mechanisms.http import HttpTarget
 from probes import http2_server, responders
 from probes.authority import Authority, Leaf, server_context
 from probes.once import observe
+from protocols.http1_differences import ONLY_H11_ACCEPTS, ONLY_MESHKIT_ACCEPTS
 
 TIMEOUT_S = 60
 OK = b"HTTP/1.1 200 OK\r\n"
 HELLO = OK + b"Content-Length: 5\r\n\r\nhello"
 TEXT = b"hello" * 50
 GZIP = gzip.compress(TEXT)
+DIFFERENCES = ONLY_MESHKIT_ACCEPTS | ONLY_H11_ACCEPTS
 
 
 def curl(*arguments: str) -> bool:
@@ -60,6 +62,13 @@ INVALID = {
     "damaged gzip": _coded(b"gzip", GZIP[:10] + b"\xff" + GZIP[11:]),
     "a short body": OK + b"Content-Length: 6\r\n\r\nhello",
     "no last chunk": OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
+    "a chunk cut after an empty line": OK + b"Transfer-Encoding: chunked\r\n\r\n10\r\nhello\r\n\r\n",
+    "no end of the trailers": OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n",
+    "an invalid chunk size": OK + b"Transfer-Encoding: chunked\r\n\r\nzz\r\nhello\r\n0\r\n\r\n",
+    "an invalid length": OK + b"Content-Length: x\r\n\r\nhello",
+    "conflicting lengths": OK + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello",
+    "a header without a colon": OK + b"a\r\n\r\nhello",
+    "a trailer without a colon": OK + b"Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\na\r\n\r\n",
     "no header": b"hello\r\n\r\n",
 }
 
@@ -69,6 +78,13 @@ def test_responses_agree(name: str) -> None:
     with responders.tcp(responders.http((VALID | INVALID)[name], stays=False)) as port:
         url = f"http://127.0.0.1:{port}/"
         assert probe(url) == curl(url) == (name in VALID)
+
+
+@pytest.mark.parametrize("name", [name for name, each in DIFFERENCES.items() if each.is_like_curl])
+def test_differences_from_h11_agree(name: str) -> None:
+    with responders.tcp(responders.http(DIFFERENCES[name].example, stays=False)) as port:
+        url = f"http://127.0.0.1:{port}/"
+        assert probe(url) == curl(url) == (name in ONLY_MESHKIT_ACCEPTS)
 
 
 def test_gzip_over_http2_agrees() -> None:

@@ -105,16 +105,16 @@ class ResponseParser:
                 raise InvalidResponseError(f"more than {MAX_INTERIM} interim responses")
         return self._head
 
-    def read_body(self) -> bytes:
+    def read_body(self) -> bytes | bytearray:
         """Return the next part of the body, from at most one chunk. Return no bytes if there is none now."""
-        if self._head and self._position == "body start":
+        if self._position == "body start" and self._head:
             self._choose_framing(self._head)
         if self._position == "chunk end":
             self._read_chunk_end()
         if self._position == "chunk line":
             self._read_chunk_line()
         if self._position == "trailers" and not self.has_ended:
-            self.has_ended = self._take_lines() is not None
+            self._read_trailers()
         return self._read_data() if self._position == "data" else b""
 
     def _choose_framing(self, head: Head) -> None:
@@ -131,7 +131,7 @@ class ResponseParser:
         else:
             self.missing = _parse_length(length)
 
-    def _read_data(self) -> bytes:
+    def _read_data(self) -> bytearray:
         if self.framing == "close":
             return self._take(len(self._buffer))
         part = self._take(self.missing)
@@ -171,8 +171,14 @@ class ResponseParser:
         elif buffer not in (b"", b"\r"):
             raise InvalidResponseError("a chunk is longer than its declared size")
 
-    def _take(self, count: int) -> bytes:
-        part = bytes(self._buffer[:count])
+    def _read_trailers(self) -> None:
+        raw = self._take_lines()
+        if raw:
+            _parse_fields(raw)  # no caller needs them, but curl checks them too
+        self.has_ended = raw is not None
+
+    def _take(self, count: int) -> bytearray:
+        part = self._buffer[:count]
         del self._buffer[:count]
         return part
 
@@ -184,7 +190,9 @@ class ResponseParser:
             self._searched = max(0, len(self._buffer) - len(b"\n\r"))
             return None
         self._searched = 0
-        return self._take(found.end())[: found.start()].removesuffix(b"\r")
+        lines = bytes(self._buffer[: found.start()])
+        del self._buffer[: found.end()]
+        return lines.removesuffix(b"\r")
 
     def _check_limit(self) -> None:
         if len(self._buffer) >= HEAD_LIMIT:
@@ -221,6 +229,11 @@ def _parse_head(raw: bytes) -> Head:
     status = parse_status(raw)
     if not status:
         raise InvalidResponseError("invalid status line", raw)
+    return Head(status, _parse_fields(raw), raw)
+
+
+def _parse_fields(raw: bytes) -> Headers:
+    """Parse the lines after the first one."""
     text = raw.decode("latin-1")
     if "\n " in text or "\n\t" in text:  # much faster than the pattern
         text = _FOLD.sub(" ", text)
@@ -230,7 +243,7 @@ def _parse_head(raw: bytes) -> Head:
         if not colon:
             raise InvalidResponseError("a header has no colon")
         fields.append((name, value.strip(" \t\r")))
-    return Head(status, merge_headers(fields), raw)
+    return merge_headers(fields)
 
 
 def _parse_length(value: str) -> int:

@@ -33,7 +33,7 @@ class Body:
         if self.length + length > self._limit:
             raise ProbeFailed("http_too_large", f"the response has more than {self._limit} bytes")
 
-    def add(self, part: bytes) -> None:
+    def add(self, part: bytes | bytearray) -> None:
         """Add the next part of the body."""
         self.expect(len(part))
         self.length += len(part)

@@ -51,7 +51,7 @@ class _Response:
     def __init__(self, connection: socket.socket) -> None:
         self.start = b""
         """The first bytes from the server, which show its protocol."""
-        self.body = b""
+        self.body = bytearray()
         """The first bytes of the body."""
         self.length = 0
         """The number of bytes of the body that have arrived."""
@@ -81,13 +81,13 @@ class _Response:
 
     def _receive(self) -> None:
         data = self._connection.recv(RECEIVE_BYTES)
-        self.start = _append(self.start, data)
+        self.start += data[: SEARCHED_BYTES - len(self.start)]
         self._parser.add_received(data)
 
     def _parse_body(self) -> None:
         while part := self._parser.read_body():
             self.length += len(part)
-            self.body = _append(self.body, part)
+            self.body += part[: SEARCHED_BYTES - len(self.body)]
 
 
 def open_tunnel(connection: socket.socket, request: Request, attempt: Attempt) -> None:
@@ -139,7 +139,8 @@ def _get_once(connection: socket.socket, request: Request, attempt: Attempt) -> 
         return
     finally:
         attempt.received = response.length
-    _note_page(attempt, request, _append(head.raw + b"\r\n\r\n", response.body))
+    page = head.raw + b"\r\n\r\n" + response.body
+    _note_page(attempt, request, page[:SEARCHED_BYTES])
 
 
 def _note_status(attempt: Attempt, status: int) -> None:
@@ -217,10 +218,3 @@ def _format_head(start: str, fields: dict[str, str]) -> bytes:
     fields = {**fields, "User-Agent": CLIENT, "Accept": "*/*"}
     lines = [f"{name}: {value}" for name, value in fields.items() if value]
     return "\r\n".join((f"{start} HTTP/1.1", *lines, "", "")).encode()
-
-
-def _append(start: bytes, more: bytes) -> bytes:
-    """Return the first SEARCHED_BYTES of both parts."""
-    if len(start) >= SEARCHED_BYTES:
-        return start[:SEARCHED_BYTES]
-    return start + more[: SEARCHED_BYTES - len(start)]
