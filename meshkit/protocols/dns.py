@@ -20,6 +20,8 @@ HEADER = 12
 POINTER = 0xC0
 RESPONSE = 0x80
 TRUNCATED = 0x02
+RECURSION_DESIRED = 0x100
+INTERNET = 1
 
 
 def exchange(hello: Hello, inbox: Inbox) -> Exchange:
@@ -45,7 +47,8 @@ def exchange(hello: Hello, inbox: Inbox) -> Exchange:
 def create_query(name: str, kind: int) -> bytes:
     """Return a recursive query with a random ID."""
     labels = b"".join(bytes([len(label)]) + label for label in name.encode().split(b".") if label)
-    return os.urandom(2) + struct.pack("!5H", 0x100, 1, 0, 0, 0) + labels + struct.pack("!BHH", 0, kind, 1)
+    header = os.urandom(2) + struct.pack("!5H", RECURSION_DESIRED, 1, 0, 0, 0)  # one question, and no records
+    return header + labels + b"\0" + struct.pack("!HH", kind, INTERNET)
 
 
 def get_error(response: bytes) -> str:

@@ -131,7 +131,7 @@ class Call:
 
 def exchange(hello: Hello, inbox: Inbox) -> Exchange:
     """Send a GET request, and read the response's status."""
-    call = Call(create_fields(hello, "GET", hello.path), b"", len)
+    call = Call(create_fields(hello, "GET", hello.path), body=b"", store=lambda _: None)
     try:
         yield from run(call, inbox, lambda: bool(call.status))
     except CallError as error:
@@ -143,7 +143,10 @@ def create_fields(hello: Hello, method: str, path: str) -> Fields:
     """Return the fields of a request."""
     scheme = "https" if hello.is_secure else "http"
     fields = [(":method", method), (":scheme", scheme), (":authority", hello.authority), (":path", path)]
-    return [*fields, ("user-agent", hello.client), *([("x-padding", "x" * hello.padding)] if hello.padding else [])]
+    fields.append(("user-agent", hello.client))
+    if hello.padding:
+        fields.append(("x-padding", "x" * hello.padding))
+    return fields
 
 
 def run(call: Call, inbox: Inbox, is_enough: Callable[[], bool]) -> Generator[Step, bytes, None]:

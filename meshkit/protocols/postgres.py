@@ -18,6 +18,12 @@ AUTHENTICATED = bytes(4)
 LENGTH = 4
 MAX_MESSAGES = 100
 
+KINDS_BEFORE_LOGIN = (b"E", b"R", b"N", b"v")
+"""ErrorResponse, Authentication, NoticeResponse and NegotiateProtocolVersion."""
+
+KINDS_AFTER_LOGIN = (b"E", b"S", b"K", b"N", b"Z")
+"""ErrorResponse, ParameterStatus, BackendKeyData, NoticeResponse and ReadyForQuery."""
+
 INVALID_AUTHORIZATION = b"28000"
 UNKNOWN_DATABASE = b"3D000"
 PROTOCOL_VIOLATION = b"08P01"
@@ -33,14 +39,16 @@ def exchange(hello: Hello, inbox: Inbox) -> Exchange:
     is_trusted = False
     for _ in range(MAX_MESSAGES):
         kind, length = struct.unpack("!cI", (yield from inbox.take(1 + LENGTH)))
-        if not LENGTH <= length <= MAX_BYTES or kind not in (b"ESKNZ" if is_trusted else b"ERNv"):
+        expected = KINDS_AFTER_LOGIN if is_trusted else KINDS_BEFORE_LOGIN
+        if kind not in expected or not LENGTH <= length <= MAX_BYTES:
             break
         body = yield from inbox.take(length - LENGTH)
         if kind == b"E":
             return _evaluate_error(hello, body, is_trusted=is_trusted)
         if kind == b"R" and body != AUTHENTICATED:
             return Answer("login")
-        is_trusted |= kind == b"R"
+        if kind == b"R":
+            is_trusted = True
         if kind == b"Z":
             with suppress(OSError):
                 yield Send(TERMINATE)

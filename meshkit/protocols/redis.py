@@ -43,4 +43,6 @@ def _ask_for_role(inbox: Inbox) -> Generator[Step, bytes, str]:
     if not (length := re.fullmatch(rb"\$([0-9]{1,5})", (yield from inbox.take_line()))):
         return ""
     lines = (yield from inbox.take(int(length[1]) + 2)).splitlines()
-    return "" if b"cluster_enabled:1" in lines else next((ROLES[each] for each in lines if each in ROLES), "")
+    if b"cluster_enabled:1" in lines:
+        return ""
+    return next((ROLES[each] for each in lines if each in ROLES), "")

@@ -96,14 +96,16 @@ def parse_url(text: str) -> ServerUrl:
         database = _check_name(options.get("dbname") or unquote(url.path[1:]), "database")
         if (mode := options.get("sslmode", "prefer")) not in TLS_MODES:
             raise ValueError(f"expected one of these values for sslmode: {', '.join(TLS_MODES)}")
-        return ServerUrl(host, port, name, "/", user, database, TLS_MODES[mode])
+        return ServerUrl(host, port, name, user=user, database=database, tls_mode=TLS_MODES[mode])
     return ServerUrl(host, port, name, _choose_path(name, url.path or "/", url.query))
 
 
 def _split_login(rest: str, scheme: Scheme) -> tuple[str, str]:
     """Remove the login. A password with an unescaped slash would otherwise pass as a host and a path."""
     if scheme.protocol not in WITH_LOGIN:
-        if "@" in re.split(r"[/?#]", rest)[0] or ("@" in rest and scheme.protocol not in ("http", "http2", "")):
+        authority = re.split(r"[/?#]", rest)[0]
+        has_free_path = scheme.protocol in ("http", "http2", "")
+        if "@" in (authority if has_free_path else rest):
             raise ValueError("remove the login before the @, which meshkit doesn't need")
         return "", rest
     login, _, rest = rest.rpartition("@")

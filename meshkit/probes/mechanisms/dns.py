@@ -137,7 +137,8 @@ class DnsTarget:
             record.leave()
         finally:
             stream.close()
-        answer, why = yield from _parse_without_blocking(data[LENGTH:][: int.from_bytes(data[:LENGTH], "big")], query)
+        end = LENGTH + int.from_bytes(data[:LENGTH], "big")
+        answer, why = yield from _parse_without_blocking(data[LENGTH:end], query)
         if answer is None:
             raise ProbeFailed("dns_garbage", why)
         return answer

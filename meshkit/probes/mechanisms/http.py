@@ -94,7 +94,8 @@ class HttpTarget(TlsOptions):
         trust = self if host == self._request.host else replace(self, server_name="")
         if host == self._request.host:
             host = self.connect_host or host
-            port = (port == self._request.port and self.connect_port) or port
+            if port == self._request.port:
+                port = self.connect_port or port
         offer = HandshakeOptions(trust, request.host, alpn) if request.secure else None
         stream = yield from open_stream(resources, record, host, port, offer)
         try:
@@ -133,7 +134,8 @@ def _get_location(answer: HttpResponse) -> str:
 
 def _describe_location(location: str) -> str:
     """Return a location without credentials and parameters, which can be secret."""
-    return format_one_line(re.sub(r"(?<=//)[^/]*@", "", re.split(r"[?#;]", location[:4096])[0]), 80)
+    without_parameters = re.split(r"[?#;]", location[:4096])[0]
+    return format_one_line(re.sub(r"(?<=//)[^/]*@", "", without_parameters), 80)
 
 
 def is_denial(answer: HttpResponse) -> bool:

@@ -35,7 +35,8 @@ def search(resources: ProbeResources, address: Address) -> Generator[Wait, Any, 
     low = MIN_SIZE[family]
     high = get_link_mtu(address)
     began = monotonic()
-    if not (yield from _test_sizes(pings, address, [low], FIRST_WAIT_S))[0]:
+    passed, _ = yield from _test_sizes(pings, address, [low], FIRST_WAIT_S)
+    if not passed:
         return "mtu unknown, the target does not answer ICMP echo requests"
     wait_s = min(1.0, 3 * (monotonic() - began) + 0.05)
     highest = high
@@ -45,15 +46,22 @@ def search(resources: ProbeResources, address: Address) -> Generator[Wait, Any, 
         passed, hint = yield from _test_sizes(pings, address, sizes, wait_s)
         low = max(low, passed)
         high = min([size - 1 for size in sizes if size > low], default=high)
-        sizes = sorted({low + (high - low) * part // SIZES_PER_ROUND for part in range(1, SIZES_PER_ROUND + 1)} - {low})
+        sizes = _spread_sizes(low, high)
         if hint is not None:
             named = True
             if low <= hint <= high:  # ignore missing and impossible hints
                 high = hint
                 sizes = [hint]
     if low < highest and not named:  # retry the largest size before reporting an MTU black hole
-        low = max(low, (yield from _test_sizes(pings, address, [highest], wait_s))[0])
+        passed, _ = yield from _test_sizes(pings, address, [highest], wait_s)
+        low = max(low, passed)
     return f"mtu {low}, {MTU_BLACK_HOLE}" if low < highest and not named else f"mtu {low}"
+
+
+def _spread_sizes(low: int, high: int) -> list[int]:
+    """Return evenly spaced sizes above ``low``, up to ``high``."""
+    sizes = {low + (high - low) * part // SIZES_PER_ROUND for part in range(1, SIZES_PER_ROUND + 1)}
+    return sorted(sizes - {low})
 
 
 def _test_sizes(

@@ -110,7 +110,9 @@ def _remove_dot_segments(path: str) -> str:
             del kept[-1:]
         elif segment != ".":
             kept.append(segment)
-    return "/" + "/".join([*kept, ""] if path.endswith(("/.", "/..")) else kept)
+    if path.endswith(("/.", "/..")):
+        kept.append("")  # the result ends with a slash
+    return "/" + "/".join(kept)
 
 
 def format_authority(secure: bool, host: str, port: int) -> str:  # noqa: FBT001, the first result of parse_url()
@@ -129,7 +131,16 @@ def build_request(method: str, url: str, headers: tuple[str, ...], body: str) ->
     authority = named.get("host") or format_authority(secure, host, port)
     defaults = [field for field in DEFAULTS.items() if field[0] not in named]
     fields = (*defaults, *(field for field in given if field[0] != "host"))
-    return HttpRequest(method, secure, host, port, authority, path, fields, body.encode())
+    return HttpRequest(
+        method=method,
+        secure=secure,
+        host=host,
+        port=port,
+        authority=authority,
+        path=path,
+        fields=fields,
+        body=body.encode(),
+    )
 
 
 def _parse_header(header: str) -> tuple[str, str]:

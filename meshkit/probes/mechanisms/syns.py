@@ -23,9 +23,15 @@ RESET = 4
 SYN = 2
 ACK = 16
 HEADER = 20
+FLAGS_OFFSET = 13
 TCP_WITH_MSS = struct.Struct("!HHIIBBHHHBBH")
 WINDOW = 64240
 MSS = 1220
+MSS_OPTION = (2, 4, MSS)
+"""The option's kind, length and value (RFC 9293, 3.2)."""
+
+DATA_OFFSET = (TCP_WITH_MSS.size // 4) << 4
+"""The header's size in 32-bit words, in the upper half of a byte."""
 
 
 class SynSender:
@@ -81,7 +87,8 @@ class SynSender:
         ping = Ping(self._key, self._target[0], b"")
         sequence = (self._base + len(self._numbers)) & 0xFFFFFFFF
         segment = build_syn(self._family, (self._source, self._port), self._target, sequence)
-        self._pending[sequence] = self._numbers[len(self._numbers)] = ping
+        self._pending[sequence] = ping
+        self._numbers[len(self._numbers)] = ping
         control = [(*HOP_LIMIT[self._family], struct.pack("i", hops))]
         ping.sent = packet_timestamps.read_clocks()
         self._segments.sendmsg([segment], control)
@@ -109,7 +116,9 @@ class SynSender:
         if len(data) < HEADER or message.address[0] != self._target[0]:
             return
         source, target, _, acknowledged = struct.unpack_from("!HHII", data)
-        if (source, target) == (self._target[1], self._port) and data[13] & ACK and data[13] & (SYN | RESET):
+        flags = data[FLAGS_OFFSET]
+        is_answer = flags & ACK and flags & (SYN | RESET)
+        if is_answer and (source, target) == (self._target[1], self._port):
             self._finish((acknowledged - 1) & 0xFFFFFFFF, OK, message)
 
     def _handle_error(self, data: bytes, message: packet_timestamps.Message) -> None:
@@ -135,7 +144,11 @@ def build_syn(family: int, source: tuple[str, int], target: tuple[Any, ...], seq
 
     def build(checksum: int) -> bytes:
         ports = source[1], target[1]
-        return TCP_WITH_MSS.pack(*ports, sequence, 0, 6 << 4, SYN, WINDOW, checksum, 0, 2, 4, MSS)
+        acknowledged = 0
+        urgent = 0
+        return TCP_WITH_MSS.pack(
+            *ports, sequence, acknowledged, DATA_OFFSET, SYN, WINDOW, checksum, urgent, *MSS_OPTION
+        )
 
     # The address of a link-local host may end with its interface, such as %eth0.
     addresses = b"".join(socket.inet_pton(family, host.partition("%")[0]) for host in (source[0], target[0]))

@@ -20,6 +20,10 @@ ROUTERS_S = 1.5
 PAUSE_S = 0.01
 IP_RECVERR = 11
 IPV6_RECVERR = 25
+EXTENDED_ERROR_BYTES = 16
+"""The size of struct sock_extended_err, which precedes the address of an ICMP error's sender."""
+
+SILENT = "*"
 ERRORS: dict[int | None, str] = {
     errno.ECONNREFUSED: messages.REFUSED,
     errno.ECONNRESET: messages.RESET,
@@ -69,8 +73,9 @@ def _connect_insistently(burst: Burst) -> socket.socket:
     code = errno.ETIMEDOUT
     sockets = {}
     waiting = select.poll()
+    retries_s = [RETRY_S] * RETRIES
     with ExitStack() as stack:
-        for wait_s in (burst.timeout_s, *[RETRY_S] * RETRIES, burst.timeout_s):
+        for wait_s in (burst.timeout_s, *retries_s, burst.timeout_s):
             new = stack.enter_context(create_socket(burst.address))
             new.settimeout(0)
             with suppress(BlockingIOError):
@@ -104,13 +109,25 @@ def find_routers(task: Traceroute) -> Routers:
             time.sleep(PAUSE_S)
         time.sleep(ROUTERS_S)
         found = [_read_sender(each) for each in sockets]
-    while found and found[-1] in ("*", *found[-2:-1]):
-        found.pop()
-    return Routers(found)
+    return Routers(_trim_end(found))
+
+
+def _trim_end(routers: list[str]) -> list[str]:
+    """Return the routers without the silent and repeated ones at the end."""
+    kept = list(routers)
+    while kept:
+        is_repeated = len(kept) > 1 and kept[-1] == kept[-2]
+        if kept[-1] != SILENT and not is_repeated:
+            break
+        kept.pop()
+    return kept
 
 
 def _read_sender(connection: socket.socket) -> str:
     with suppress(OSError, IndexError, ValueError):
-        sender = connection.recvmsg(1, 512, socket.MSG_ERRQUEUE)[1][0][2][16:]  # after struct sock_extended_err
-        return socket.inet_ntop(connection.family, sender[4:8] if connection.family == socket.AF_INET else sender[8:24])
-    return "*"
+        _, controls, _, _ = connection.recvmsg(1, 512, socket.MSG_ERRQUEUE)
+        _, _, report = controls[0]
+        sender = report[EXTENDED_ERROR_BYTES:]  # a struct sockaddr_in or sockaddr_in6
+        address = sender[4:8] if connection.family == socket.AF_INET else sender[8:24]
+        return socket.inet_ntop(connection.family, address)
+    return SILENT

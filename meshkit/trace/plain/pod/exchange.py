@@ -26,6 +26,7 @@ CLOSING_S = 0.2
 # Offsets of tcpi_unacked and tcpi_total_retrans in struct tcp_info.
 UNACKNOWLEDGED = 24
 RETRANSMITS = 100
+TCP_INFO_BYTES = 104
 
 # The types of a record and of its message in TLS (RFC 8446, appendix B).
 HANDSHAKE = 22
@@ -105,8 +106,11 @@ def _leave(connection: socket.socket, request: Request, attempt: Attempt, greeti
     attempt.received = len(greeting)
     attempt.protocol = catalog.recognize(greeting)
     answer = None
-    with suppress(*((OSError, EOFError) if request.scheme != "tcp" else ())):
-        answer = blocking.leave(connection, greeting, Hello(CLIENT), request.timeout_s)[1]
+    try:
+        _, answer = blocking.leave(connection, greeting, Hello(CLIENT), request.timeout_s)
+    except (OSError, EOFError):
+        if request.scheme == "tcp":
+            raise
     if request.scheme != "tcp":
         attempt.error = messages.NOT_HTTP if request.scheme == "http" else messages.FOREIGN
     elif answer:
@@ -184,7 +188,9 @@ def _converse(
         answer = conversation.run(exchange)
     finally:
         attempt.received = len(greeting or conversation.received)
-    attempt.response_s = time.monotonic() - began - (0 if scheme.has_tls else attempt.tls_s or 0)
+    attempt.response_s = time.monotonic() - began
+    if attempt.tls_s and not scheme.has_tls:  # the exchange has started TLS itself
+        attempt.response_s -= attempt.tls_s
     attempt.protocol = scheme.protocol
     _note_answer(attempt, answer, greeting or conversation.received)
 
@@ -207,5 +213,6 @@ def _note_answer(attempt: Attempt, answer: Answer, first_bytes: bytes) -> None:
 
 def _read_counter(connection: socket.socket, offset: int) -> int:
     with suppress(OSError, AttributeError, struct.error):  # requests through a port forward also run on macOS
-        return int(struct.unpack_from("I", connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 104), offset)[0])
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES)
+        return int(struct.unpack_from("I", info, offset)[0])
     return 0

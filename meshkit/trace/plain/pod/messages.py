@@ -127,7 +127,9 @@ class Attempt:
     def wait_s(self) -> float:
         """Return how much longer than their round trips the TLS handshake and the response took."""
         round_trip_s = self.connect_s or 0
-        return max((self.tls_s or 0) - 2 * round_trip_s, 0) + max((self.response_s or 0) - round_trip_s, 0)
+        tls_wait_s = (self.tls_s or 0) - 2 * round_trip_s
+        response_wait_s = (self.response_s or 0) - round_trip_s
+        return max(tls_wait_s, 0) + max(response_wait_s, 0)
 
     def __str__(self) -> str:
         title = TITLES.get(self.protocol, "")

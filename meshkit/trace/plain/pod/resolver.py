@@ -7,6 +7,7 @@ import socket
 import struct
 import time
 from contextlib import ExitStack, suppress
+from itertools import cycle, islice
 from pathlib import Path
 
 from meshkit.protocols import dns
@@ -17,6 +18,8 @@ RESOLV_CONF = Path("/etc/resolv.conf")
 HOSTS = Path("/etc/hosts")
 RETRY_S = 1.0
 LONGEST_S = 8.0
+MAX_SERVERS = 3
+"""The C library ignores further servers (MAXNS in resolv.conf(5))."""
 
 
 def resolve(question: Question) -> Lookup:
@@ -64,9 +67,18 @@ def _read_settings(name: str) -> tuple[list[str], list[str]]:
             case ["search" | "domain", *domains] if not name.endswith("."):
                 searched = [f"{name}.{domain}".rstrip(".") for domain in domains]
             case ["options", *options]:
-                ndots = next((int(o[6:]) for o in options if o.startswith("ndots:") and o[6:].isdecimal()), ndots)
+                ndots = _parse_ndots(options, default=ndots)
     bare = name.rstrip(".")
-    return servers[:3] or ["127.0.0.1"], [bare, *searched] if name.count(".") >= ndots else [*searched, bare]
+    names = [bare, *searched] if name.count(".") >= ndots else [*searched, bare]
+    return servers[:MAX_SERVERS] or ["127.0.0.1"], names
+
+
+def _parse_ndots(options: list[str], default: int) -> int:
+    for option in options:
+        name, _, value = option.partition(":")
+        if name == "ndots" and value.isdecimal():
+            return int(value)
+    return default
 
 
 def _resolve_name(name: str, question: Question, lookup: Lookup) -> tuple[list[str], str]:
@@ -87,16 +99,17 @@ def _resolve_name(name: str, question: Question, lookup: Lookup) -> tuple[list[s
 def _ask(query: bytes, question: Question, lookup: Lookup) -> bytes:
     """Ask the servers in turn, and accept late responses too. Raise OSError if no server responds."""
     failure: OSError = TimeoutError(TIMEOUT)
-    servers = sorted(lookup.servers, key=lookup.silent.count)
+    servers = sorted(lookup.servers, key=lookup.silent.count)  # those that were silent least often come first
     response = b""
     waiting = []
     with ExitStack() as stack:
-        for number, server in enumerate((servers * question.tries)[: question.tries], 1):
+        for number, server in enumerate(islice(cycle(servers), question.tries), 1):
             try:
                 waiting.append(stack.enter_context(create_socket(server, socket.SOCK_DGRAM)))
                 waiting[-1].connect((server, question.port))
                 waiting[-1].send(query)
-                if not (ready := select.select(waiting, [], [], RETRY_S)[0]):
+                ready, _, _ = select.select(waiting, [], [], RETRY_S)
+                if not ready:
                     lookup.silent.append(server)
                     continue
                 response = ready[0].recv(4096)
