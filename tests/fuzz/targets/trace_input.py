@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from meshkit.errors import UsageError
 from meshkit.trace.plain.arguments import parse_destination
-from meshkit.trace.plain.sockets import parse_sockets
+from meshkit.trace.sockets import parse_sockets
 
 SEEDS = [
     b"https://shop.example:8443/a?b=c",

@@ -19,7 +19,7 @@ from meshkit.trace.plain.diagnosis import diagnose
 from meshkit.trace.plain.evidence import Inside, NameServer, Origin, PlainEvidence
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, Route
 from meshkit.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt, Lookup
-from meshkit.trace.plain.sockets import Sockets
+from meshkit.trace.sockets import Sockets
 
 
 def create_pod(name, **labels):

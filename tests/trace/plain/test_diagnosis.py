@@ -17,7 +17,7 @@ from meshkit.trace.plain.evidence import Inside, PlainEvidence, Variation
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck
 from meshkit.trace.plain.pod.messages import NO_ROUTE, NXDOMAIN, REFUSED, RESET, TIMEOUT, Attempt, Lookup
 from meshkit.trace.plain.sidecars import choose_user
-from meshkit.trace.plain.sockets import Sockets, parse_sockets
+from meshkit.trace.sockets import Sockets, parse_sockets
 
 POD = {
     "metadata": {"name": "web", "namespace": "shop"},

@@ -15,7 +15,7 @@ from meshkit.trace.plain.evidence import Inside, Origin, PlainEvidence
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, Route
 from meshkit.trace.plain.pod import messages
 from meshkit.trace.plain.pod.messages import Attempt, Lookup
-from meshkit.trace.plain.sockets import Sockets
+from meshkit.trace.sockets import Sockets
 
 POD = {
     "metadata": {"name": "web", "namespace": "shop"},

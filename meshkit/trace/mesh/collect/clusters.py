@@ -20,23 +20,11 @@ from meshkit.pki import inspect
 from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import Pod
 from meshkit.trace.mesh.evidence import PathEnd
+from meshkit.trace.sockets import Sockets, parse_sockets
 
 READ_SOCKETS = ("cat", "/proc/net/tcp", "/proc/net/tcp6")
 NO_PROGRAM = ("executable file not found", "executable file `cat` not found")
 """The errors of runc and crun for images without ``cat``, such as the distroless image of consul-dataplane."""
-
-# Socket states in /proc/net/tcp, from include/net/tcp_states.h in the Linux kernel.
-LISTEN = "0A"
-SYN_RECEIVED = "03"
-
-COLUMNS = 7
-"""The number of columns to read: sl, local, remote, state, queues, timer and retransmissions."""
-
-MAX_RESENT = 2
-"""The maximum number of retransmissions of a recent half-open connection.
-
-A connection with more retransmissions is older than 7 s and is not counted.
-"""
 
 EXEC_TIMEOUT_S = 6.0
 """The timeout in seconds for a command in a pod. On a busy node, starting a command takes seconds."""
@@ -130,49 +118,27 @@ def find_pod(kube: Kube, address: str) -> Pod | None:
 
 
 @repeated
-def _read_socket_files(kube: Kube, pod: Pod, container: str) -> list[str]:
+def _read_socket_files(kube: Kube, pod: Pod, container: str) -> str:
     with kube.exec(pod.name, pod.namespace, container, READ_SOCKETS) as execution:
         end = monotonic() + EXEC_TIMEOUT_S
-        return [line.decode(errors="replace") for line in execution.lines(end, lambda: False)]
+        return b"\n".join(execution.lines(end, lambda: False)).decode(errors="replace")
 
 
-def read_sockets(kube: Kube, pod: Pod) -> tuple[frozenset[tuple[str, int]], int]:
-    """Return a pod's listening sockets and the number of its recent half-open connections.
+def read_sockets(kube: Kube, pod: Pod) -> Sockets:
+    """Return a pod's TCP sockets.
 
     The containers of a pod share its network, so any container that has ``cat`` can read the sockets.
     """
     failure = MeshkitError(f"pod {pod.name} has no container")
     for container in pod.containers:
         try:
-            lines = _read_socket_files(kube, pod, container)
+            if sockets := parse_sockets(_read_socket_files(kube, pod, container)):
+                return sockets
         except MeshkitError as error:
             failure = error
-            lines = []
-        if lines:
-            return parse_sockets(lines)
     if any(words in failure.text for words in NO_PROGRAM):
         raise MeshkitError(f"no container of pod {pod.name} has the program cat") from failure
     raise failure
-
-
-def parse_sockets(lines: list[str]) -> tuple[frozenset[tuple[str, int]], int]:
-    """Parse /proc/net/tcp. Return listening sockets and the number of recent half-open connections."""
-    rows = [row for line in lines if len(row := line.split()) >= COLUMNS and row[0].endswith(":")]
-    listening = frozenset(_parse_socket(row[1]) for row in rows if row[3] == LISTEN)
-    return listening, sum(row[3] == SYN_RECEIVED and int(row[6], 16) <= MAX_RESENT for row in rows)
-
-
-def _parse_socket(text: str) -> tuple[str, int]:
-    """Parse an address such as ``0100007F:1F90``. The address consists of 32-bit words in the machine's byte order."""
-    address, _, port = text.partition(":")
-    words = [address[at : at + 8] for at in range(0, len(address), 8)]
-    octets = [octet for word in words for octet in reversed(bytes.fromhex(word))]
-    if len(words) > 1 and octets == [0] * 15 + [1]:
-        return "127.0.0.1", int(port, 16)
-    if len(words) == 1 or octets[:12] in ([0] * 10 + [255, 255], [0] * 12):
-        return ".".join(map(str, octets[-4:])), int(port, 16)
-    pairs = (f"{octets[at] << 8 | octets[at + 1]:x}" for at in range(0, 16, 2))
-    return ":".join(pairs), int(port, 16)
 
 
 def find_unknown_tokens(context: Context, dc: Datacenter) -> tuple[str, ...]:

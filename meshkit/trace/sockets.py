@@ -1,0 +1,90 @@
+"""Parse a pod's sockets and counters from the files in /proc/net (proc_net(5))."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from itertools import pairwise
+
+FILES = tuple(f"/proc/net/{name}" for name in ("netstat", "snmp", "tcp", "udp", "udp6", "tcp6"))
+
+# Socket states, from include/net/tcp_states.h in the Linux kernel.
+LISTEN = "0A"
+SYN_RECEIVED = "03"
+UNCONNECTED = "07"
+LISTENING = {"TCP": LISTEN, "UDP": UNCONNECTED}
+
+MAX_RESENT = 2
+"""The most retransmissions of a recent half-open connection. With more, the connection is older than 7 s."""
+
+_END = r"(?:[0-9A-F]{8}|[0-9A-F]{32}):[0-9A-F]{4}"
+_SOCKET = re.compile(
+    rf" *\d+: (?P<local>{_END}) (?P<remote>{_END}) (?P<state>{LISTEN}|{SYN_RECEIVED}|{UNCONNECTED}) "
+    r"(?:\S+ \S+ (?P<resent>[0-9A-F]{8}))?"  # after the columns for the queues and the timer
+)
+
+
+@dataclass(frozen=True)
+class Sockets:
+    """The addresses and ports of a pod's listeners, and of the clients whose handshakes are incomplete."""
+
+    listeners: frozenset[tuple[str, int]]
+    half_open: frozenset[tuple[str, int]]
+    counters: Mapping[str, int]
+    other_ports: frozenset[int] = frozenset()
+    """The ports that are open for UDP if the path uses TCP, and the reverse."""
+    recent_half_open: int = 0
+    """The number of incomplete handshakes that began in the last 7 seconds."""
+
+    def get_bound(self, port: int) -> list[str]:
+        """Return the addresses on which the pod listens on a port."""
+        return sorted(address for address, number in self.listeners if number == port)
+
+    def is_listening(self, address: str, port: int) -> bool:
+        """Return whether a listener accepts connections to this address and port."""
+        accepting = {address, "::"}  # a listener on all IPv6 addresses usually accepts IPv4 too
+        if ":" not in address:
+            accepting.add("0.0.0.0")  # noqa: S104 - an address of another program
+        return not accepting.isdisjoint(self.get_bound(port))
+
+
+def parse_sockets(text: str, transport: str = "TCP") -> Sockets | None:
+    """Parse any of the concatenated FILES. Return None if the text has no table of sockets."""
+    if "local_address" not in text:
+        return None
+    lines = text.splitlines()
+    rows = [row for line in lines if (row := _SOCKET.match(line))]
+    listening = [row for row in rows if row["state"] == LISTENING[transport]]
+    half_open = [row for row in rows if row["state"] == SYN_RECEIVED]
+    others = [row for row in rows if row["state"] not in (LISTENING[transport], SYN_RECEIVED)]
+    return Sockets(
+        listeners=frozenset(_parse_end(row["local"]) for row in listening),
+        half_open=frozenset(_parse_end(row["remote"]) for row in half_open),
+        counters=_parse_counters(lines),
+        other_ports=frozenset(_parse_end(row["local"])[1] for row in others),
+        recent_half_open=sum(int(row["resent"] or "0", 16) <= MAX_RESENT for row in half_open),
+    )
+
+
+def _parse_counters(lines: list[str]) -> dict[str, int]:
+    """Parse netstat and snmp, in which a line of values follows each line of names."""
+    rows = [line.split() for line in lines if line.startswith(("TcpExt:", "Tcp:", "Icmp:"))]
+    counters = {}
+    for names, values in pairwise(rows):
+        for name, value in zip(names, values, strict=False):
+            if re.fullmatch(r"[0-9]{1,20}", value):
+                counters[name] = int(value)
+    return counters
+
+
+def _parse_end(text: str) -> tuple[str, int]:
+    """Parse an address and a port such as ``0100007F:1F90``. The address consists of little-endian 32-bit words."""
+    digits, _, port = text.partition(":")
+    packed = bytes.fromhex(digits)
+    words = [packed[start : start + 4] for start in range(0, len(packed), 4)]
+    address = ipaddress.ip_address(b"".join(word[::-1] for word in words))
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped:
+        address = address.ipv4_mapped
+    return str(address), int(port, 16)
