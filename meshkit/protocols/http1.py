@@ -168,7 +168,7 @@ class ResponseParser:
         if buffer.startswith((b"\r\n", b"\n")):
             del buffer[: buffer.index(b"\n") + 1]
             self._position = "chunk line"
-        elif buffer not in (b"", b"\r"):
+        elif buffer and buffer != b"\r":
             raise InvalidResponseError("a chunk is longer than its declared size")
 
     def _read_trailers(self) -> None:

@@ -64,7 +64,7 @@ ONLY_MESHKIT_ACCEPTS = {
         data=rb"^HEAD|HTTP/1\.[01] (1\d\d|204|304)",
     ),
     "status 101 without a request for it": Difference(
-        reason="meshkit asks for no upgrade, and skips the response like any other interim one; curl takes the rest as the body",
+        reason="meshkit asks for no upgrade, and skips it as an interim response; curl takes the rest as the body",
         example=b"HTTP/1.1 101 Switching Protocols\r\n\r\n" + OK + BODY,
         error=r"head: Received server _SWITCH_UPGRADE event without a pending proposal",
     ),
