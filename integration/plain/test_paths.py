@@ -165,6 +165,7 @@ BROKEN = {
         "response_missing": lambda w: [(*w.remote(), "--path", "/hang")],
         "response_aborted": lambda w: [(*w.remote(), "--path", "/close")],
         "response_aborted in body": lambda w: [f"{url(w)}/cut"],
+        "response_invalid": lambda w: [f"{url(w)}/invalid"],
         "response_not_http": lambda w: [url(w, app.GREETING)],
         "response_other_protocol": lambda w: [f"redis://{w.service()}:80"],
         "redirect_loop": lambda w: [f"{url(w)}/302"],

@@ -24,9 +24,9 @@ from meshkit.federation.context import Context
 from meshkit.lab import cluster_registry, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until
+from meshkit.protocols import http1
 from meshkit.report import trace as report
 from meshkit.trace.hops import ServicePath, ServiceRef
-from meshkit.trace.mesh.collect import proxies
 from meshkit.trace.mesh.collect.gather import Trace
 from meshkit.trace.mesh.diagnosis import diagnose
 
@@ -159,7 +159,7 @@ class World:
         kube = self.context.kube[self.source.datacenter]
         with suppress(MeshkitError, OSError):  # its pod or its Envoy is down
             reply = kube.loopback_send(self.source.name, NAMESPACE, 9000, REQUEST, ANSWERED_S)
-            return proxies.parse_status(reply.data) == OK
+            return http1.parse_status(reply.data) == OK
         return False
 
     def wait_for(self, condition: Callable[[], bool], what: str) -> None:

@@ -10,6 +10,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from http import HTTPStatus
 
 from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.events import Progress
@@ -24,6 +25,7 @@ from meshkit.probes.nodes.results import NodeResults
 from meshkit.probes.probe import Probe
 from meshkit.probes.specs.request import Pace
 from meshkit.probes.summary import Summary
+from meshkit.protocols import http1
 
 TASK = "probe"
 REQUEST_S = 15.0
@@ -72,7 +74,7 @@ class Measurement:
         request = f"POST / HTTP/1.0\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
         namespace = self.session.get_cluster(cluster).namespace
         reply = self.session.kube[cluster].loopback_send(node.pod, namespace, CONTROL_PORT, request, REQUEST_S)
-        if not reply.data.startswith(b"HTTP/1.0 200"):
+        if http1.parse_status(reply.data) != HTTPStatus.OK:
             raise UnreachableError("the agent did not accept the probes", scope=cluster)
 
     def _wait(self, duration_s: float) -> None:

@@ -26,8 +26,8 @@ from meshkit.trace.plain.pod.messages import (
     Request,
 )
 from meshkit.trace.plain.sidecars import find_mesh
-from meshkit.trace.plain.sockets import Sockets
 from meshkit.trace.result import Tested
+from meshkit.trace.sockets import Sockets
 
 SLOW_S = 1.0
 MIN_SAMPLES = 3

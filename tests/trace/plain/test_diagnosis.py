@@ -15,7 +15,17 @@ from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.diagnosis import diagnose
 from meshkit.trace.plain.evidence import Inside, PlainEvidence, Variation
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck
-from meshkit.trace.plain.pod.messages import NO_ROUTE, NXDOMAIN, REFUSED, RESET, TIMEOUT, Attempt, Lookup
+from meshkit.trace.plain.pod.messages import (
+    CLOSED,
+    INVALID_HTTP,
+    NO_ROUTE,
+    NXDOMAIN,
+    REFUSED,
+    RESET,
+    TIMEOUT,
+    Attempt,
+    Lookup,
+)
 from meshkit.trace.plain.sidecars import choose_user
 from meshkit.trace.sockets import Sockets, parse_sockets
 
@@ -127,6 +137,14 @@ def test_stateful_set_with_other_service_name_is_named():
 def test_request_that_never_arrived_is_not_blamed_on_slow_application():
     found = judge(Attempt("", "response", TIMEOUT, unacknowledged=1), inside={ENDPOINT: Inside(error=TIMEOUT)})
     assert (found.first_broken, found.cause) == ("network", None)
+
+
+@pytest.mark.parametrize(("error", "code"), [(INVALID_HTTP, "response_invalid"), (CLOSED, "response_aborted")])
+@pytest.mark.parametrize(("working", "verdict"), [(0, "broken"), (4, "degraded")])
+def test_broken_response_with_status_200_is_blamed_on_application(error, code, working, verdict):
+    broken = replace(GOOD, error=error, protocol="http", is_answer=True)
+    found = judge(*[GOOD] * working, *[broken] * 4)
+    assert (found.verdict, found.first_broken, found.cause.code) == (verdict, "application", code)
 
 
 def test_slow_tls_handshake_degrades():

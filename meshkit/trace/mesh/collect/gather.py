@@ -283,7 +283,7 @@ class Trace:
         return source, replace(destination, half_open=results.get(HALF_OPEN[DESTINATION]))
 
     def _read_sockets(self, side: PathEnd, pod: Pod) -> Pod:
-        listening, _ = clusters.read_sockets(self.context.kube[side.datacenter], pod)
+        listening = clusters.read_sockets(self.context.kube[side.datacenter], pod).listeners
         return replace(pod, listening=listening)
 
     def _has_half_open(self, side: PathEnd) -> bool:
@@ -293,7 +293,7 @@ class Trace:
         if not ready:
             raise MeshkitError("no mesh gateway is ready", scope=side.datacenter)
         try:
-            return sum(clusters.read_sockets(kube, pod)[1] for pod in ready) >= MIN_HALF_OPEN
+            return sum(clusters.read_sockets(kube, pod).recent_half_open for pod in ready) >= MIN_HALF_OPEN
         except MeshkitError as error:
             raise MeshkitError(f"can't tell in which direction packets are lost: {error.message}") from error
 

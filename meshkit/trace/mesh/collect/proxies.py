@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import partial
@@ -15,6 +16,7 @@ from meshkit.consul.envoy_proxy import Proxy
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
+from meshkit.protocols import http1
 from meshkit.redaction.messages import shorten
 from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import DataSource, Pod
@@ -26,7 +28,7 @@ TIMEOUT_S = 4.0
 """The timeout in seconds for reading an Envoy's admin interface through a slow API server."""
 
 READY_REQUEST = b"GET /ready HTTP/1.1\r\nHost: admin\r\nConnection: close\r\n\r\n"
-FORWARDED = b"\r\nx-envoy-upstream-service-time:"
+FORWARDED = "x-envoy-upstream-service-time"
 LOG_LINES = 50
 Counters = Mapping[str, int]
 T = TypeVar("T")
@@ -140,17 +142,17 @@ def send_request(kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str) 
     )
     payload = ("\r\n".join(lines) + "\r\n\r\n").encode()
     reply = kube.loopback_send(pod.name, pod.namespace, upstream.port, payload, REQUEST_TIMEOUT_S)
-    headers, end, body = reply.data.partition(b"\r\n\r\n")
+    head, body = _parse_start(reply.data)
     request = TaggedRequest(
         tag,
         ended=_get_end(reply),
         took_s=reply.took_s,
-        status=parse_status(reply.data),
+        status=http1.parse_status(reply.data),
         head=_get_head(reply.data),
         port=upstream.port,
         path=path,
         body=_get_head(body),
-        is_forwarded=FORWARDED in headers.lower() if end else None,
+        is_forwarded=FORWARDED in head.headers if head else None,
     )
     return servers.recognize(request, reply.data)
 
@@ -161,10 +163,17 @@ def _get_end(reply: Reply) -> Ended:
     return "closed" if reply.ended else "timeout"
 
 
-def parse_status(data: bytes) -> int:
-    """Return the status of an HTTP response, or 0 if it is not HTTP."""
-    words = data.split(b" ", 2)
-    return int(words[1]) if data.startswith(b"HTTP/") and len(words) > 1 and words[1].isdigit() else 0
+def _parse_start(data: bytes) -> tuple[http1.Head | None, bytes]:
+    """Return the head and the body of an HTTP response, as far as they have arrived and are valid."""
+    parser = http1.ResponseParser()
+    head = None
+    body = b""
+    with suppress(EOFError, http1.InvalidResponseError):
+        parser.add_received(data)
+        head = parser.read_head()
+        while part := parser.read_body():
+            body += part
+    return head, body
 
 
 def _get_head(data: bytes) -> str:

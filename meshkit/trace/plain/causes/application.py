@@ -14,6 +14,7 @@ from meshkit.trace.plain.pod.messages import (
     CLOSED,
     DOUBTFUL_REFUSAL,
     FOREIGN,
+    INVALID_HTTP,
     LOOP,
     NOT_GRPC,
     NOT_HTTP,
@@ -137,6 +138,19 @@ def _detect_response_aborted(e: PlainEvidence) -> Detections:
         is_direct = e.backend and not e.backend.is_external and not e.has_proxy and failure.error == CLOSED
         if is_direct or any(each.error == CLOSED for each in e.inside.values()):
             yield _detect(e, e.describe_failures())
+
+
+@CAUSES.add(
+    "response_invalid",
+    "the destination sends invalid HTTP responses",
+    symptom="clients report a malformed response, or proxies respond with status 502",
+    evidence="the response starts with a status line, but has an invalid header, length or chunk",
+    fix=f"correct the code that writes the response, or the proxy that rewrites it, and read the log: {LOGS}",
+    severity="suspected",
+)
+def _detect_response_invalid(e: PlainEvidence) -> Detections:
+    if e.failure and e.failure.error == INVALID_HTTP:
+        yield _detect(e, e.describe_failures())
 
 
 @CAUSES.add(

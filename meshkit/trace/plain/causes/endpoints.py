@@ -7,7 +7,7 @@ from meshkit.trace.plain.path import Backend, Endpoint
 from meshkit.trace.plain.pod.messages import (
     REFUSED,
 )
-from meshkit.trace.plain.sockets import Sockets
+from meshkit.trace.sockets import Sockets
 
 
 def find_empty(e: PlainEvidence) -> Backend | None:

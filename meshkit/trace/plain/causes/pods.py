@@ -19,7 +19,7 @@ from meshkit.trace.plain.pod.messages import (
 )
 from meshkit.trace.plain.policies import find_port
 from meshkit.trace.plain.sidecars import find_mesh
-from meshkit.trace.plain.sockets import Sockets
+from meshkit.trace.sockets import Sockets
 
 CAUSES = Causes[PlainEvidence]("destination pod")
 

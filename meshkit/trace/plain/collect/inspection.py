@@ -16,7 +16,7 @@ from meshkit.kubernetes import get_name
 from meshkit.protocols.urls import SCHEMES
 from meshkit.redaction.messages import redact
 from meshkit.runtime.threads import Pool
-from meshkit.trace.plain import sockets
+from meshkit.trace import sockets
 from meshkit.trace.plain.collect import access, containers, negotiation
 from meshkit.trace.plain.collect.first_request import create_request
 from meshkit.trace.plain.collect.source import is_windows
