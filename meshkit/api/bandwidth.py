@@ -77,7 +77,17 @@ def measure_plain(caller: Caller, choice: ClusterChoice, given: AgentSettings, r
         caller.observe(Finished(agents.TASK, time.monotonic() - began, text=text))
         chosen = plain_probes.choose_routes(caller, session, started, pairs, replace(given, extra_ports=(wire.PORT,)))
         ends = {name: _locate(session, name, agent.pod) for name, agent in started.items()}
-        paths = [Path(a, b, chosen[a, b].via, ends[a], ends[b], chosen[a, b].host) for a, b in pairs]
+        paths = [
+            Path(
+                source=a,
+                destination=b,
+                route=chosen[a, b].via,
+                sender=ends[a],
+                receiver=ends[b],
+                host=chosen[a, b].host,
+            )
+            for a, b in pairs
+        ]
         notes = routes.describe(session, chosen)
         report = _measure(caller, plan, paths, run.settings)
     return replace(report, notes=(*notes, *report.notes))

@@ -85,7 +85,13 @@ def deploy(caller: Caller, choice: ReleaseChoice, request: DeployRequest, *, dry
         federation_id = _read_federation_id(access) if any(each.expose for each in app.releases) else ""
         found = access.select()
         targets = TargetFactory(
-            found, deployer, overrides, settings, request.adopt, request.new_revision, federation_id
+            found=found,
+            deployer=deployer,
+            overrides=overrides,
+            settings=settings,
+            adopt=request.adopt,
+            new_revision=request.new_revision,
+            federation_id=federation_id,
         )
         planner = Planner(found, targets, access.measure_latency, choice.skip_unreachable, is_narrowed)
         sequence = ReleaseSequence(caller, planner, lambda plan: _add_traffic(access, plan, deployer))

@@ -177,7 +177,9 @@ def report_cost(caller: Caller, inventory: Inventory, file: str) -> Iterator[Non
 
 def forget_lab(federation: str) -> None:
     """Remove the records of a federation's lab clusters, after the lab has deleted the clusters."""
-    inventory = Inventory(state_directory.root(), federation, None, SystemClock(), ignore)
+    inventory = Inventory(
+        root=state_directory.root(), federation=federation, backend=None, clock=SystemClock(), observe=ignore
+    )
     with inventory.opened():
         for record in inventory.clusters.values():
             if record.spec.cloud == LAB:

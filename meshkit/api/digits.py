@@ -211,7 +211,10 @@ def _install_releases(context: Context, dc: Datacenter, releases: Mapping[str, M
             context.observe(Progress(TASK, f"installing Helm release {name}", dc.name))
             context.helm(dc.name).install(name, NAMESPACE, wanted.chart, wanted.values, wanted.mark)
             changes.append(change or Change("update", f"Helm release {name}", dc.name))
-    created = (Workload("Deployment", name, f"{name} pod", f"{SELECTOR},release={name}") for name in releases)
+    created = (
+        Workload(kind="Deployment", name=name, title=f"{name} pod", selector=f"{SELECTOR},release={name}")
+        for name in releases
+    )
     wait_until_ready(context, TASK, here, *created)
     return changes
 

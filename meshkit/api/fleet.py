@@ -190,7 +190,9 @@ class Fleet:
         from meshkit.deploy import release_values
 
         layers = (release_values.from_python(values),) if values else ()
-        request = deployments.DeployRequest(os.fspath(file), os.fspath(chart), repo, version, layers)
+        request = deployments.DeployRequest(
+            file=os.fspath(file), chart=os.fspath(chart), repo=repo, version=version, values=layers
+        )
         request = replace(request, canary=canary, parallel=parallel, on_failure=on_failure, adopt=adopt)
         request = replace(request, heal=heal, heal_secrets=heal_secrets)
         request = replace(request, wait=wait, new_revision=new_revision, no_placeholders=not placeholders)
@@ -264,12 +266,19 @@ class Fleet:
         from meshkit.probes.plain.settings import AgentSettings
         from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
-        wanted = ProbeRequest(as_texts(source), as_texts(destination), mechanism, as_pairs(target))
+        wanted = ProbeRequest(
+            sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
+        )
         with self._attend() as caller:
             choice = ClusterChoice(as_texts(contexts) or (() if tags else wanted.places), as_pairs(tags), namespace)
             pace = parse_pace(mechanism, **timing)
             agents = AgentSettings(via, image, as_texts(source_ranges))
-            return plain_probes.probe(caller, plain_probes.PlainRun(choice, wanted, pace, agents, as_texts(expect)))
+            return plain_probes.probe(
+                caller,
+                plain_probes.PlainRun(
+                    choice=choice, wanted=wanted, timing=pace, agents=agents, expect=as_texts(expect)
+                ),
+            )
 
     def probe_nodes(
         self,
@@ -297,7 +306,9 @@ class Fleet:
         from meshkit.probes.plain.settings import AgentSettings
         from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
-        wanted = ProbeRequest(as_texts(source), as_texts(destination), mechanism, as_pairs(target))
+        wanted = ProbeRequest(
+            sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
+        )
         run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
         with self._attend() as caller:
             choice = ClusterChoice(as_texts(contexts) or (() if tags else run.clusters), as_pairs(tags), namespace)

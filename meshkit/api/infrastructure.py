@@ -59,7 +59,13 @@ def open_clusters(caller: Caller, described: MeshFile) -> Iterator[Provisioner]:
     """Lock and read the inventory of a file's federation."""
     name = described.federation.name
     lookup.select(name, caller.passphrase)
-    inventory = Inventory(state_directory.root(), name, described.backend, SystemClock(), caller.observe)
+    inventory = Inventory(
+        root=state_directory.root(),
+        federation=name,
+        backend=described.backend,
+        clock=SystemClock(),
+        observe=caller.observe,
+    )
     with inventory.opened():
         yield Provisioner(inventory, CloudProvider(inventory, caller.timeout_s), LabProvider(inventory, caller.confirm))
 

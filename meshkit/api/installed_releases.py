@@ -135,7 +135,7 @@ def heal_release(caller: Caller, session: Session[PlainCluster], name: str, *, s
     )
     namespace = next((each.namespace for each in session.clusters), "")
     deletions = tuple(deletion for found in repairs.values() for each in found for deletion in each.deletions)
-    result = Rollout(name, namespace, "", tuple(changes), deletions=deletions)
+    result = Rollout(name=name, namespace=namespace, version="", clusters=tuple(changes), deletions=deletions)
     if repairs and not dry_run:
         _confirm(caller, session, result, f"undo these changes to {name}?")
         with Run(session, sites) as run:
@@ -181,7 +181,7 @@ def delete(caller: Caller, choice: ReleaseChoice, *, parallel: int, keep_history
             deployer = clients.open_deployer(caller.timeout_s)
             _confirm(caller, session, result, f"delete {choice.name} from {', '.join(sites)}?")
             with Run(session, sites) as run:
-                rollbacks.Rollback(run, deployer, traffic, goals, "delete").run(
+                rollbacks.Rollback(locked=run, deployer=deployer, traffic=traffic, goals=goals, action="delete").run(
                     {name: sites[name] for name in goals}, parallel
                 )
                 kinds = ("Lease",) if keep_history else ("ConfigMap", "Lease")
@@ -295,7 +295,9 @@ def _describe(
     found = session.each(describe, map(session.get_cluster, goals))
     changes = [found[name][0] for name in goals]
     deletions = tuple(each for name in goals for each in found[name][1])
-    return Rollout(record.name, record.namespace, "", (*changes, *skipped), deletions=deletions)
+    return Rollout(
+        name=record.name, namespace=record.namespace, version="", clusters=(*changes, *skipped), deletions=deletions
+    )
 
 
 def _confirm(caller: Caller, session: Session[PlainCluster], result: Rollout, question: str) -> None:

@@ -273,7 +273,9 @@ class Mesh:
         from meshkit.api import node_probes
         from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
-        wanted = ProbeRequest(as_texts(source), as_texts(destination), mechanism, as_pairs(target))
+        wanted = ProbeRequest(
+            sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
+        )
         run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
         with self._attend() as caller:
             return node_probes.probe_mesh(caller, self._choice, run)

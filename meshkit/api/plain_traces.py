@@ -57,8 +57,8 @@ def parse_options(  # noqa: PLR0913 - the options of the command
         image=image or DEFAULT_IMAGE,
         ca=_read_ca(Path(ca_file)) if ca_file else "",
         timeout_s=duration.parse_option("--timeout", timeout, duration.MIN_TIMEOUT_S, MAX_TIMEOUT_S),
-        watch_s=duration.parse_option("--duration", watch, 0, MAX_WATCH_S),
-        idle_s=duration.parse_option("--idle", idle, 0, MAX_IDLE_S),
+        watch_s=duration.parse_option("--duration", watch, least_s=0, most_s=MAX_WATCH_S),
+        idle_s=duration.parse_option("--idle", idle, least_s=0, most_s=MAX_IDLE_S),
         connections=connections,
     )
     if via == "objects" and (options.watch_s or options.idle_s or connections):
@@ -94,7 +94,9 @@ def trace(  # noqa: PLR0913 - the options of the command
     session = clients.connect(list(clusters.values()), caller.observe, caller.timeout_s)
     if isinstance(end, short_forms.KindName) and end.kind == "Pod":
         end = read_pod_target(session.kube[end.cluster], end, options.path)
-    return Tracer(session, title, start, end, options, caller.confirm).run()
+    return Tracer(
+        session=session, title=title, source=start, destination=end, options=options, confirm=caller.confirm
+    ).run()
 
 
 def trace_any(  # noqa: PLR0913 - the options of the command

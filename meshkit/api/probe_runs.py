@@ -245,7 +245,9 @@ def evaluate_objective(report: ProbeReport, percent: float | None) -> ProbeRepor
         summary = report.summaries.get(series) or Summary(series, report.began, 0.0)
         failed = slo.count_probes(summary, REFUSALS if series in refused else (OK,))
         gaps_s = slo.find_unmeasured_s(report.timelines.get(series, ()), report.intervals.get(series, 0.0), *period)
-        budget = slo.Budget(series, percent, slo.count_probes(summary), failed, gaps_s)
+        budget = slo.Budget(
+            series=series, percent=percent, counted=slo.count_probes(summary), failed=failed, unmeasured_s=gaps_s
+        )
         observed = format_availability(budget) if budget.counted else "no samples"
         budgets.append(budget)
         verdicts.append(

@@ -45,7 +45,13 @@ def attend(
 
     with invocation.use(replace(settings)):
         try:
-            yield Caller(report, ask, refuse, passphrase or read_passphrase(None, os.environ), timeout_s)
+            yield Caller(
+                observe=report,
+                confirm=ask,
+                ask_passphrase=refuse,
+                passphrase=passphrase or read_passphrase(None, os.environ),
+                timeout_s=timeout_s,
+            )
         except MeshkitError as error:
             _prepare(error)
             raise

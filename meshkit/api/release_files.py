@@ -117,7 +117,7 @@ def _place(caller: Caller, release: Release, found: Candidates) -> list[PlainClu
         found.require_match(word, "valuesByTag", release)
     if ignored := sorted(release.model_fields_set & {"checks", "expose", "rollout"}):
         caller.observe(Note(f"release {release.name}: only meshkit deploy uses {', '.join(ignored)}"))
-    return list(map(found.session.get_cluster, placement.place(release, found, (), lambda *_: {})[0]))
+    return list(map(found.session.get_cluster, placement.place(release, found, members=(), measure=lambda *_: {})[0]))
 
 
 def _get_public_values(release: Release, found: Candidates, cluster: PlainCluster) -> release_values.Values:

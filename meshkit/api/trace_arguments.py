@@ -140,7 +140,9 @@ def _has_federation(contexts: Sequence[str], choice: FederationChoice, datacente
     """Return whether the federation in these clusters (default: all) has one of these datacenters."""
     searched = list(dict.fromkeys(contexts)) or [entry.name for entry in read_contexts()]
     with suppress(MeshkitError):
-        found = discover.search(clients.open_unasked, searched, choice.namespace or DEFAULT_NAMESPACE, "", "")
+        found = discover.search(
+            clients.open_unasked, searched, namespace=choice.namespace or DEFAULT_NAMESPACE, name="", federation_id=""
+        )
         return bool(found and datacenters & {dc.name for dc in found.federation.datacenters})
     return False
 

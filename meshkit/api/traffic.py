@@ -44,11 +44,11 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         last = _sample(context, meters)
     flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
     return TrafficReport(
-        window_s,
-        tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),
-        {str(place): reason for place, reason in sorted((first | last).items()) if place in callers},
-        prices.origin,
-        tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
+        window_s=window_s,
+        flows=tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),
+        missing={str(place): reason for place, reason in sorted((first | last).items()) if place in callers},
+        prices=prices.origin,
+        unpriced=tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
     )
 
 

@@ -85,7 +85,13 @@ class ApiServer:
             return Session(credential, headers, old.tls, old.client, old.pool)
         context = self._create_tls_context(credential) if self.endpoint.is_https else None
         pool = create_pool(self.endpoint, context)
-        return Session(credential, headers, context, api_client.create_client(self.endpoint.url, pool), pool)
+        return Session(
+            credential=credential,
+            headers=headers,
+            tls=context,
+            client=api_client.create_client(self.endpoint.url, pool),
+            pool=pool,
+        )
 
     def _create_tls_context(self, credential: Credential) -> ssl.SSLContext:
         context = tls.create_context(self.endpoint.ca, insecure=self.endpoint.insecure)

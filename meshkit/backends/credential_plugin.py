@@ -135,7 +135,7 @@ def _run(
         )
     except OSError as error:
         reason = f"can't start: {(error.strerror or '').lower()}"
-        raise _create_error(context, argv[0], reason, [], "install the plugin again") from None
+        raise _create_error(context, program=argv[0], what=reason, lines=[], hint="install the plugin again") from None
     try:
         out, err = plugin_output.read(process, limit)
     except subprocess.TimeoutExpired:
@@ -146,7 +146,7 @@ def _run(
         ) from None
     except plugin_output.TooLargeError:
         reason = f"printed more than the limit of {plugin_output.MAX_BYTES >> 20} MiB"
-        raise _create_error(context, argv[0], reason, []) from None
+        raise _create_error(context, program=argv[0], what=reason, lines=[]) from None
     finally:
         _end(process, group=not interactive)
     return process.returncode, out, err

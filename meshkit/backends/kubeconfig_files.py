@@ -114,7 +114,7 @@ def _merge(paths: tuple[str, ...], _changes: tuple[object, ...]) -> Merged:
 
 def check(document: Any, path: str) -> dict[str, Any]:
     """Return the known fields of a kubeconfig without null values. Raise UsageError if kubectl refuses the file."""
-    content: dict[str, Any] = _select(document, _FILE, path, "")
+    content: dict[str, Any] = _select(value=document, shape=_FILE, path=path, where="")
     for key, wanted in (("apiVersion", "v1"), ("kind", "Config")):
         if content.get(key, "") not in ("", wanted):
             raise UsageError(f"the kubeconfig {path} is invalid: {key} must be {wanted}", hint=CHECK)

@@ -65,7 +65,7 @@ def extract_packet(frame: Frame) -> Packet:
         begin = inner
         tunnels = tunnels + 1
     point = Point((frame.interface, outgoing, head, tunnels), is_exact=frame.link not in (LINUX_SLL, NFLOG))
-    return Packet(frame.time_ns, outgoing, max(0, size - begin), data[begin:], point)
+    return Packet(time_ns=frame.time_ns, outgoing=outgoing, size=max(0, size - begin), data=data[begin:], point=point)
 
 
 def _describe_link(link: int, head: bytes) -> bytes:

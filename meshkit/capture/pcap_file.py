@@ -140,7 +140,14 @@ class CaptureFile:
         unpack = struct.Struct(f"{order}IIII").unpack_from
         while head := self._read(head_size, may_end=True):
             seconds, fraction, captured, size = unpack(head)
-            yield Frame(link, 0, seconds * NANOSECONDS + fraction * unit_ns, None, size, self._read(captured))
+            yield Frame(
+                link=link,
+                interface=0,
+                time_ns=seconds * NANOSECONDS + fraction * unit_ns,
+                outgoing=None,
+                size=size,
+                data=self._read(captured),
+            )
 
     def _open_pcapng(self) -> Iterator[Frame]:
         self._read_section(self._read(4))
@@ -158,7 +165,14 @@ class CaptureFile:
             elif kind == SIMPLE_PACKET:
                 (size,) = self._unpack("I", body)
                 on = self._get_interface(0)
-                yield Frame(on.link, on.name, self._time_ns, None, size, body[4:][: min(size, on.snap_length or size)])
+                yield Frame(
+                    link=on.link,
+                    interface=on.name,
+                    time_ns=self._time_ns,
+                    outgoing=None,
+                    size=size,
+                    data=body[4:][: min(size, on.snap_length or size)],
+                )
             elif kind == INTERFACE:
                 self._add_interface(body)
             elif kind == STATISTICS:
@@ -211,7 +225,14 @@ class CaptureFile:
         if not 0 <= self._time_ns < MAX_TIME_NS:
             raise DamagedError("a packet's time is out of range")
         (flags,) = self._unpack("I", self._parse_options(body, end + -end % 4).get(FLAGS, bytes(4)))
-        return Frame(on.link, on.name, self._time_ns, DIRECTIONS.get(flags & 3), size, body[20:end])
+        return Frame(
+            link=on.link,
+            interface=on.name,
+            time_ns=self._time_ns,
+            outgoing=DIRECTIONS.get(flags & 3),
+            size=size,
+            data=body[20:end],
+        )
 
     def _count_drops(self, body: bytes) -> None:
         """Add an interface's dropped packets. Each block of statistics contains the total since the start."""

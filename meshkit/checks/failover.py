@@ -47,28 +47,28 @@ def _find_incomplete(state: FederationState) -> Iterator[Violation]:
 
 CHECKS = (
     Check(
-        "failover_service_missing",
-        "failover",
-        "services run in all datacenters to which they fail over",
-        "start the service in the failover datacenter, or choose other datacenters: "
+        code="failover_service_missing",
+        category="failover",
+        fact="services run in all datacenters to which they fail over",
+        hint="start the service in the failover datacenter, or choose other datacenters: "
         "meshkit failover {service} --to nearest",
-        _find_missing_targets,
+        find_violations=_find_missing_targets,
         on_failure="warn",
     ),
     Check(
-        "failover_not_allowed",
-        "failover",
-        "intentions allow connections to services with failover",
-        "create an intention: meshkit allow SOURCE {service}",
-        _find_denied,
+        code="failover_not_allowed",
+        category="failover",
+        fact="intentions allow connections to services with failover",
+        hint="create an intention: meshkit allow SOURCE {service}",
+        find_violations=_find_denied,
         on_failure="warn",
     ),
     Check(
-        "failover_incomplete",
-        "failover",
-        "requests fail over if a datacenter is unreachable",
-        "remove Failover from the service-resolver, then run: meshkit failover {service} --to nearest",
-        _find_incomplete,
+        code="failover_incomplete",
+        category="failover",
+        fact="requests fail over if a datacenter is unreachable",
+        hint="remove Failover from the service-resolver, then run: meshkit failover {service} --to nearest",
+        find_violations=_find_incomplete,
         on_failure="warn",
     ),
 )

@@ -75,12 +75,12 @@ EXPOSURE = Check(
 """Not in CHECKS, because waiting doesn't change the address, and it must not block the rotation of secrets."""
 
 LIMITS = Check(
-    "gateway_limit_reached",
-    "gateways",
-    "no mesh gateway has refused connections at one of its limits",
-    "run more gateways with --gateways, or raise the limit in service-defaults mesh-gateway or in the Helm value "
+    code="gateway_limit_reached",
+    category="gateways",
+    fact="no mesh gateway has refused connections at one of its limits",
+    hint="run more gateways with --gateways, or raise the limit in service-defaults mesh-gateway or in the Helm value "
     "meshGateway.resources. If the limit is 1,024, update the gateways: meshkit federate",
-    _find_refusals,
+    find_violations=_find_refusals,
     needs="cluster",
     on_failure="warn",
     codes=frozenset({"connection_limit"}),
@@ -108,11 +108,11 @@ CHECKS = (
         on_failure="warn",
     ),
     Check(
-        "gateway_address_outdated",
-        "gateways",
-        "Consul advertises the current addresses of all mesh gateways",
-        "register the current address: meshkit federate",
-        _find_outdated_address,
+        code="gateway_address_outdated",
+        category="gateways",
+        fact="Consul advertises the current addresses of all mesh gateways",
+        hint="register the current address: meshkit federate",
+        find_violations=_find_outdated_address,
         codes=frozenset({"gateway_wrong_address"}),
     ),
     Check(
@@ -126,12 +126,12 @@ CHECKS = (
         codes=frozenset({"gateway_down", "gateway_degraded"}),
     ),
     Check(
-        "gateway_unknown",
-        "gateways",
-        "all datacenters have the addresses of all mesh gateways",
-        "allow connections from all datacenters to the primary datacenter's gateway. Show the gateway's address with: "
+        code="gateway_unknown",
+        category="gateways",
+        fact="all datacenters have the addresses of all mesh gateways",
+        hint="allow connections from all datacenters to the primary datacenter's gateway. Show the gateway's address with: "
         "meshkit status",
-        _find_unknown,
+        find_violations=_find_unknown,
         codes=frozenset({"gateway_not_known"}),
     ),
 )

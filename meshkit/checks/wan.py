@@ -82,37 +82,37 @@ def _find_missing_services(state: FederationState) -> Iterator[Violation]:
 
 
 ADDRESSES = Check(
-    "server_address_outdated",
-    "wan",
-    "all datacenters have the current addresses of all Consul servers",
-    "wait 3 minutes. If the warning remains, ignore it, because requests use only the addresses of the mesh gateways",
-    _find_old_addresses,
+    code="server_address_outdated",
+    category="wan",
+    fact="all datacenters have the current addresses of all Consul servers",
+    hint="wait 3 minutes. If the warning remains, ignore it, because requests use only the addresses of the mesh gateways",
+    find_violations=_find_old_addresses,
     on_failure="warn",
 )
 CHECKS = (
     Check(
-        "wan_member_not_alive",
-        "wan",
-        "all datacenters report all Consul servers as alive",
-        ALLOW_GATEWAYS,
-        _find_failed_members,
+        code="wan_member_not_alive",
+        category="wan",
+        fact="all datacenters report all Consul servers as alive",
+        hint=ALLOW_GATEWAYS,
+        find_violations=_find_failed_members,
         codes=CODES,
     ),
     ADDRESSES,
     Check(
-        "remote_server_unhealthy",
-        "wan",
-        "each datacenter reaches the Consul servers of all other datacenters",
-        ALLOW_GATEWAYS,
-        _find_broken_links,
+        code="remote_server_unhealthy",
+        category="wan",
+        fact="each datacenter reaches the Consul servers of all other datacenters",
+        hint=ALLOW_GATEWAYS,
+        find_violations=_find_broken_links,
         codes=CODES,
     ),
     Check(
-        "remote_service_missing",
-        "wan",
-        "each datacenter finds the services of other datacenters in Consul",
-        "first fix the connection if datacenters don't reach each other. Then read the log of the container that "
+        code="remote_service_missing",
+        category="wan",
+        fact="each datacenter finds the services of other datacenters in Consul",
+        hint="first fix the connection if datacenters don't reach each other. Then read the log of the container that "
         "registers the probe: {kubectl} logs -l app=mesh-probe,release=mesh-probe -c register --tail 50",
-        _find_missing_services,
+        find_violations=_find_missing_services,
     ),
 )

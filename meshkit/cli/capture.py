@@ -127,7 +127,9 @@ def _capture_live(
     with federation.open() as opened:
         dc = find_datacenter(opened, options.datacenter)
         target = find_capture_target(opened, dc, options.ports, options.image, options.pod)
-        session = CaptureSession(dc.name, options.sni, target.ports, writer, options.count or 0)
+        session = CaptureSession(
+            source=dc.name, sni=options.sni, ports=target.ports, writer=writer, count=options.count or 0
+        )
         with capture_view.View(opened.observe, dc.name) as view:
             return recording.run(Capture(opened, target, session), for_s, writer, view)
 

@@ -59,7 +59,11 @@ def certificates(
     from meshkit.config.duration import parse_option
     from meshkit.federation.certificates import list_certificates
 
-    limit_s = parse_option("--expiring-within", expiring_within, 0, MAX_DAYS * DAY_S) if expiring_within else None
+    limit_s = (
+        parse_option("--expiring-within", expiring_within, least_s=0, most_s=MAX_DAYS * DAY_S)
+        if expiring_within
+        else None
+    )
     with federation.open() as context:
         found, errors = list_certificates(context)
         now = context.clock.now()

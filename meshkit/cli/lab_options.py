@@ -97,7 +97,11 @@ class TrafficOptions:
         for port in self.open_port or ():
             openings |= settings.parse_port(port)
         delay = self.load_balancer_delay
-        delay_s = None if delay is None else duration.parse_option("--load-balancer-delay", delay, 0, MAX_DURATION_S)
+        delay_s = (
+            None
+            if delay is None
+            else duration.parse_option("--load-balancer-delay", delay, least_s=0, most_s=MAX_DURATION_S)
+        )
         cuts = self.api_cut_every
         return settings.SettingsChange(
             firewall=self.firewall,
@@ -106,5 +110,7 @@ class TrafficOptions:
             routed_pods=self.routed_pods,
             api_delay_s=None if self.api_delay is None else wan.parse_delay(self.api_delay, "--api-delay"),
             api_drop_every=self.api_drop_every,
-            api_cut_every_s=None if cuts is None else duration.parse_option("--api-cut-every", cuts, 0, MAX_DURATION_S),
+            api_cut_every_s=None
+            if cuts is None
+            else duration.parse_option("--api-cut-every", cuts, least_s=0, most_s=MAX_DURATION_S),
         )

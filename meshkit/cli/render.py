@@ -122,8 +122,10 @@ def _render_release(
     if clusters or options.secrets or options.gateway_address or settings.given:
         raise UsageError("an app.yaml can't be combined with clusters or the settings of a federation", "remove them")
     with terminal.attend() as caller:
-        texts, paths = release_files.render(caller, settings.file, options.form or "values", source, options.output_dir)
-    _show(texts, paths, (), output)
+        texts, paths = release_files.render(
+            caller, path=settings.file, form=options.form or "values", repository=source, folder=options.output_dir
+        )
+    _show(texts, paths, rendered=(), output=output)
 
 
 def _render_federation(
@@ -162,7 +164,7 @@ def _render_infrastructure(file: str, folder: Path | None, output: str, others: 
         raise UsageError(text, hint="set the clusters and options in the file")
     with terminal.attend() as caller:
         written = infrastructure.render(caller, file, folder)
-    _show({}, written, (), output)
+    _show(texts={}, written=written, rendered=(), output=output)
 
 
 def _show(

@@ -53,7 +53,13 @@ def attend(*, yes: bool = False, timeout: str | float = "1m", passphrase_file: P
     timeout_s = duration.parse_timeout(timeout)
     passphrase = read_passphrase(passphrase_file, os.environ)
     with console.narrator() as observe:
-        yield Caller(observe, partial(confirm, yes=yes), ask_backup_passphrase, passphrase, timeout_s)
+        yield Caller(
+            observe=observe,
+            confirm=partial(confirm, yes=yes),
+            ask_passphrase=ask_backup_passphrase,
+            passphrase=passphrase,
+            timeout_s=timeout_s,
+        )
 
 
 class TerminalFleet(Fleet):

@@ -59,18 +59,18 @@ OFF = "off"
 LOG_LEVELS = (OFF, "errors", "all")
 
 QUANTITIES = {
-    "replicas": Setting("replicas", COUNT, 2, 1, 100),
-    "workers": Setting("workers", COUNT, 1, 1, 64),
-    "cpu": Setting("cpu_millis", CPU, 50, 1, 64_000),
-    "cpuLimit": Setting("cpu_limit_millis", CPU, 0, 100, 64_000),
-    "memory": Setting("memory_bytes", BYTES, 64 * MI, 16 * MI, 256 * GI),
-    "memoryLimit": Setting("memory_limit_bytes", BYTES, GI, 128 * MI, 256 * GI),
-    "connections": Setting("connections", COUNT, 3000, 1, 1_000_000),
-    "window": Setting("window_bytes", BYTES, 512 * KI, 64 * KI, 64 * MI),
-    "agentCpu": Setting("agent_cpu_millis", CPU, 20, 1, 64_000),
-    "agentCpuLimit": Setting("agent_cpu_limit_millis", CPU, 0, 100, 64_000),
-    "agentMemory": Setting("agent_memory_bytes", BYTES, 32 * MI, 16 * MI, 256 * GI),
-    "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, 256 * MI, 128 * MI, 256 * GI),
+    "replicas": Setting("replicas", COUNT, default=2, least=1, most=100),
+    "workers": Setting("workers", COUNT, default=1, least=1, most=64),
+    "cpu": Setting("cpu_millis", CPU, default=50, least=1, most=64_000),
+    "cpuLimit": Setting("cpu_limit_millis", CPU, default=0, least=100, most=64_000),
+    "memory": Setting("memory_bytes", BYTES, default=64 * MI, least=16 * MI, most=256 * GI),
+    "memoryLimit": Setting("memory_limit_bytes", BYTES, default=GI, least=128 * MI, most=256 * GI),
+    "connections": Setting("connections", COUNT, default=3000, least=1, most=1_000_000),
+    "window": Setting("window_bytes", BYTES, default=512 * KI, least=64 * KI, most=64 * MI),
+    "agentCpu": Setting("agent_cpu_millis", CPU, default=20, least=1, most=64_000),
+    "agentCpuLimit": Setting("agent_cpu_limit_millis", CPU, default=0, least=100, most=64_000),
+    "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MI, least=16 * MI, most=256 * GI),
+    "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MI, least=128 * MI, most=256 * GI),
 }
 SETTINGS = (*QUANTITIES, ACCESS_LOG)
 """All keys."""

@@ -198,7 +198,14 @@ def plan_upgrade(kube: Kube, target: Target) -> Transition:
     site = target.site
     old = site.read_applied().objects
     event: Literal["install", "upgrade"] = "upgrade" if site.current.chart else "install"
-    return Transition(kube, site, event, old, target.objects if target.is_previewed else old, target.hooks)
+    return Transition(
+        kube=kube,
+        site=site,
+        event=event,
+        old=old,
+        new=target.objects if target.is_previewed else old,
+        hooks=target.hooks,
+    )
 
 
 def plan_rollback(kube: Kube, site: Site, goal: Revision) -> Transition:

@@ -23,11 +23,11 @@ def describe_rollout(rollout: Waves) -> Rollout:
         current = target.site.current
         if name not in waves or not target.is_outdated:
             return ClusterChange(
-                name,
-                "verify" if name in waves else "standby" if target.is_outdated else "none",
-                reason,
-                waves.get(name, 0),
-                current.version,
+                cluster=name,
+                action="verify" if name in waves else "standby" if target.is_outdated else "none",
+                reason=reason,
+                wave=waves.get(name, 0),
+                installed=current.version,
             )
         transition = rollout.transitions[name]
         new = routed_services.route(transition.new, routes) if target.is_previewed else transition.new

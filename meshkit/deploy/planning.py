@@ -55,7 +55,12 @@ class Planner:
         self._check_selectors(release, session.clusters)
         version = release_charts.format_version(chart.name, chart.version, chart.app_version)
         extent = Extent(tuple(chosen), skipped, federation=newest.extent.federation)
-        return self._complete(Plan(release, version, session, {}, reasons, extent), chart, sites, needed)
+        return self._complete(
+            Plan(release=release, version=version, session=session, targets={}, reasons=reasons, extent=extent),
+            chart,
+            sites,
+            needed,
+        )
 
     def plan_again(self, plan: Plan, chart: ChartArchive) -> Plan:
         """Return a new plan for the same clusters, after the rollout of the needed releases."""

@@ -96,11 +96,11 @@ def wait(
     """Wait for a condition. Watch the pods of all these workloads or Jobs, because one can wait for another."""
     watchers = [
         PodWatcher(
-            session.kube[cluster.name],
-            replace(cluster, namespace=each["metadata"].get("namespace") or cluster.namespace),
-            _get_selector(each),
-            session.clock,
-            session.observe,
+            kube=session.kube[cluster.name],
+            cluster=replace(cluster, namespace=each["metadata"].get("namespace") or cluster.namespace),
+            selector=_get_selector(each),
+            clock=session.clock,
+            observe=session.observe,
             rules=HookPods() if each["kind"] == "Job" else ReleasePods(),
         )
         for each in watched

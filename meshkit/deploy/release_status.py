@@ -95,15 +95,15 @@ def list_history(cluster: str, sighting: Sighting) -> Iterator[HistoryEntry]:
         )
         result = ended.get(each.result, each.result) + (f" ({each.stage})" if each.stage else "")
         yield HistoryEntry(
-            record.name,
-            record.namespace,
-            cluster,
-            each.started,
-            each.operator,
-            each.action,
-            each.version,
-            each.revision,
-            result,
+            name=record.name,
+            namespace=record.namespace,
+            cluster=cluster,
+            started=each.started,
+            operator=each.operator,
+            action=each.action,
+            version=each.version,
+            revision=each.revision,
+            result=result,
         )
 
 

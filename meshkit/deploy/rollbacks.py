@@ -149,7 +149,13 @@ class Rollback:
 
     def _create_entry(self, site: Site) -> Entry:
         if goal := self.goals.get(site.cluster.name):
-            return Entry(self.action, goal.version, site.current.version, goal.number, site.current.number)
+            return Entry(
+                action=self.action,
+                version=goal.version,
+                installed=site.current.version,
+                before=goal.number,
+                revision=site.current.number,
+            )
         return Entry(self.action, site.current.version, site.current.version, site.deployed, result="unchanged")
 
     def _restore(self, cluster: PlainCluster) -> None:

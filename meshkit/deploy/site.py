@@ -29,7 +29,13 @@ class Site:
     def read(cls, kube: Kube, cluster: PlainCluster, name: str) -> Site:
         """Read a release in the cluster's namespace."""
         stored = Revisions(kube, cluster.namespace, name)
-        return cls(cluster, records.read(kube, cluster.namespace, name), stored, revisions.ABSENT, {}).read_again()
+        return cls(
+            cluster=cluster,
+            record=records.read(kube, cluster.namespace, name),
+            revisions=stored,
+            current=revisions.ABSENT,
+            summaries={},
+        ).read_again()
 
     def read_again(self) -> Site:
         """Read Helm's revisions again."""

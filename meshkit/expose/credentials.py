@@ -118,10 +118,10 @@ def _derive_token(context: Context, place: Place) -> str:
 
 
 RENEW = Step(
-    "exposures",
-    "updated the Secrets of the exposures' proxies",
-    lambda _: (Change("update", "Secrets of the exposures' proxies"),),
-    _renew,
-    2,
+    name="exposures",
+    result="updated the Secrets of the exposures' proxies",
+    plan=lambda _: (Change("update", "Secrets of the exposures' proxies"),),
+    act=_renew,
+    expected_s=2,
 )
 """A step for rotations. Proxies watch their Secret, so they need no restart."""

@@ -126,11 +126,16 @@ def _test(
     listening = {key for key, port in ports.items() if port.protocol == "tcp"}
     probes = tuple(
         Probe(
-            f"{place}/{name}",
-            Series(dc.name, place.namespace, name, "tcp" if (place, name) in listening else NETWORK),
-            TcpTarget(pods[place], port),
-            INTERVAL_S,
-            TIMEOUT_S,
+            id=f"{place}/{name}",
+            series=Series(
+                source=dc.name,
+                destination=place.namespace,
+                service=name,
+                probe="tcp" if (place, name) in listening else NETWORK,
+            ),
+            target=TcpTarget(pods[place], port),
+            interval_s=INTERVAL_S,
+            timeout_s=TIMEOUT_S,
         )
         for (place, name), port in targets.items()
         if pods[place]

@@ -69,7 +69,7 @@ FOR_CONSUL = (
     Rule(("create",), ("configmaps",)),
     Rule(("get", "patch"), ("secrets",), names=(STATE_SECRET,)),
     Rule(("get",), ("secrets",), names=(CA, CA_KEY_SECRET)),
-    Rule(("get", "patch"), ("leases",), "coordination.k8s.io", (LEASE,)),
+    Rule(verbs=("get", "patch"), resources=("leases",), group="coordination.k8s.io", names=(LEASE,)),
     Rule(("create",), ("leases",), "coordination.k8s.io"),
     Rule(("list",), ("pods",)),
     Rule(("get", "create"), ("pods/portforward", "pods/exec")),

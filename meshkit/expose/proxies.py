@@ -85,7 +85,7 @@ def act(context: Context, awaited: Collection[Place] | None = None) -> None:
             _wait(context, context.get_cluster(place.datacenter), place)
 
 
-STEP = Step(TASK, "the proxies of exposed Services are up to date", plan, act, 12)
+STEP = Step(name=TASK, result="the proxies of exposed Services are up to date", plan=plan, act=act, expected_s=12)
 
 
 def remove_all(context: Context, dc: Datacenter) -> None:

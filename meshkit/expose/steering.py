@@ -68,7 +68,13 @@ class Steering:
         wait = Change("await", "the end of open requests and TCP connections", self._datacenter)
         return (
             self._create_step(replace(self._rules, drained=drained), f"no new requests go to {self._datacenter}"),
-            Step("requests", "open requests have ended", lambda _: (wait,), self._wait_for_requests, 1),
+            Step(
+                name="requests",
+                result="open requests have ended",
+                plan=lambda _: (wait,),
+                act=self._wait_for_requests,
+                expected_s=1,
+            ),
         )
 
     def undrain(self) -> Sequence[Step[Context]]:
@@ -116,7 +122,13 @@ class Steering:
     def _create_step(self, rules: Rules, result: str) -> Step[Context]:
         names = ", ".join(map(self._label, self._exposed))
         change = Change("verify" if rules == self._rules else "update", f"traffic rules of {names}", why=result)
-        return Step("rules", result, lambda _: (change,), lambda context: self._apply(context, rules), 1)
+        return Step(
+            name="rules",
+            result=result,
+            plan=lambda _: (change,),
+            act=lambda context: self._apply(context, rules),
+            expected_s=1,
+        )
 
     def _apply(self, context: Context, rules: Rules) -> None:
         version = traffic_rules.write(context, self._copies, rules).version

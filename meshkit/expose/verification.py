@@ -134,7 +134,11 @@ def _call(context: Context, place: Place, exposure: Exposure, port: ExposedPort,
         text = f"warning: to fail over, each proxy connects to the host of {exposure.hostname} every {CAREFUL_S:g} s"
         context.observe(Note(f"{text}, although {risk}"))
     return Answer(
-        exposure.dns_name, port.port, str(place), 0 if port.protocol == "tcp" else answer["status"], answer["seconds"]
+        name=exposure.dns_name,
+        port=port.port,
+        caller=str(place),
+        status=0 if port.protocol == "tcp" else answer["status"],
+        seconds=answer["seconds"],
     )
 
 

@@ -31,7 +31,7 @@ def evaluate(observation: Observation) -> FederationState:
 
 def evaluate_exposures(summary: ExposureSummary) -> tuple[Problem, ...]:
     """Return the problems that ``evaluate`` would list for these exposures."""
-    observation = Observation("", datetime.now(UTC), (), (), exposed=summary)
+    observation = Observation(federation="", seen_at=datetime.now(UTC), datacenters=(), links=(), exposed=summary)
     return _run(observation, exposures.CHECKS)[1]
 
 

@@ -151,7 +151,9 @@ def evaluate_paths(source: str, results: AgentResults, usual_s: Mapping[str, flo
 
 
 def _parse_unmet(source: str, entry: Any, behind_s: float) -> Unmet:
-    series = Series(source, str(entry["to"]), str(entry["service"]), str(entry["probe"]))
+    series = Series(
+        source=source, destination=str(entry["to"]), service=str(entry["service"]), probe=str(entry["probe"])
+    )
     return Unmet(series, str(entry["expectation"]), detail=str(entry["detail"]), since=entry["since"] + behind_s)
 
 

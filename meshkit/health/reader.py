@@ -63,7 +63,7 @@ def read_plain(
         or DatacenterState(each.name, each.context, primary=False, namespace=each.namespace, error=reasons[each.name])
         for each in clusters
     )
-    state = FederationState("", session.clock.now(), states, ())
+    state = FederationState(federation="", seen_at=session.clock.now(), datacenters=states, links=())
     return replace(combine(state, _read_all_workloads(session)), selection=selection)
 
 
@@ -81,7 +81,9 @@ def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Obser
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
     """Return the state of one datacenter without its drift. Raise MeshkitError if its cluster can't be read."""
     state = gateway_limits.add(observe.read_datacenter(context, dc, neighbor), gateway_limits.read(context, dc))
-    alone = FederationState(context.federation.name, context.clock.now(), (state,), ())
+    alone = FederationState(
+        federation=context.federation.name, seen_at=context.clock.now(), datacenters=(state,), links=()
+    )
     return placement.add(context, alone).datacenters[0]
 
 

@@ -242,7 +242,15 @@ def _all_run(names: Sequence[str]) -> bool:
 def _read_status(c: Cluster, *, is_ready: bool) -> ClusterStatus:
     nodes = tuple(NodeStatus(each.name, each.zone, each.address, node.read_state(each)) for each in c.nodes)
     count = sum(len(processes(name)) for name in {c.name, *(each.name for each in c.nodes)})
-    return ClusterStatus(c.name, c.address, is_ready, count, c.folder / "log", _read_settings(c), nodes)
+    return ClusterStatus(
+        name=c.name,
+        address=c.address,
+        ready=is_ready,
+        processes=count,
+        logs=c.folder / "log",
+        traffic=_read_settings(c),
+        nodes=nodes,
+    )
 
 
 def _read_settings(c: Cluster) -> settings.Settings:

@@ -56,7 +56,9 @@ class Authority:
         name = _name(profile.common_name.format(federation=federation))
         identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
         certificate = (
-            _builder(name, name, key.public_key(), now - profile.skew, now + profile.validity)
+            _builder(
+                subject=name, issuer=name, key=key.public_key(), begin=now - profile.skew, end=now + profile.validity
+            )
             # Path length 0 prevents this CA from signing other CAs.
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_usage(key_cert_sign=True, crl_sign=True), critical=True)
@@ -119,11 +121,11 @@ class Authority:
         certificate = (
             # A certificate that expires after its CA would look valid, but clients would reject it.
             _builder(
-                _name(common_name),
-                self._certificate.subject,
-                key.public_key(),
-                max(now - profile.skew, self._certificate.not_valid_before_utc),
-                min(now + profile.validity, self.not_after),
+                subject=_name(common_name),
+                issuer=self._certificate.subject,
+                key=key.public_key(),
+                begin=max(now - profile.skew, self._certificate.not_valid_before_utc),
+                end=min(now + profile.validity, self.not_after),
             )
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(digital_signature=True), critical=True)

@@ -48,12 +48,12 @@ def load(name: str) -> CertProfile:
     try:
         content = tomllib.loads(path.read_text(encoding="utf-8"))
         return CertProfile(
-            content["common_name"],
-            content["curve"],
-            timedelta(days=content["validity_days"]),
-            timedelta(minutes=content["skew_minutes"]),
-            tuple(content.get("dns", ())),
-            tuple(content.get("ip", ())),
+            common_name=content["common_name"],
+            curve=content["curve"],
+            validity=timedelta(days=content["validity_days"]),
+            skew=timedelta(minutes=content["skew_minutes"]),
+            dns=tuple(content.get("dns", ())),
+            ip=tuple(content.get("ip", ())),
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise UsageError(f"certificate profile {path}: {error}", hint="see certs/README.md") from error

@@ -161,7 +161,7 @@ def _comparison(match: re.Match[str]) -> Condition:
         value, text = shares[name](summary) if name in shares else _latency(LATENCIES[name](summary))
         return value is not None and compare(value, limit), text
 
-    return Condition(match[0], evaluate, name, compare, limit)
+    return Condition(text=match[0], evaluate=evaluate, subject=name, compare=compare, limit=limit)
 
 
 def _reachable(summary: Summary) -> tuple[bool, str]:

@@ -98,12 +98,12 @@ def parse_probe(data: Mapping[str, Any]) -> Probe:
         name = _text(data["id"], "id")
         try:
             return Probe(
-                name,
-                Series(**{key: _text(value, key) for key, value in data["series"].items()}),
-                _target(data["mechanism"], data["target"]),
-                _seconds(data["interval_s"], "interval_s"),
-                _seconds(data["timeout_s"], "timeout_s"),
-                tuple(_text(entry, "expect") for entry in data["expect"]),
+                id=name,
+                series=Series(**{key: _text(value, key) for key, value in data["series"].items()}),
+                target=_target(data["mechanism"], data["target"]),
+                interval_s=_seconds(data["interval_s"], "interval_s"),
+                timeout_s=_seconds(data["timeout_s"], "timeout_s"),
+                expect=tuple(_text(entry, "expect") for entry in data["expect"]),
             )
         except ValueError as error:
             raise ValueError(f"{name}: {error}") from error

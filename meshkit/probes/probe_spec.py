@@ -54,9 +54,16 @@ class ProbeSpec:
 
     def get_series(self, source: str) -> Series:
         """Return the series of an entry whose kind is a mechanism."""
-        return Series(source, self.destinations[0] if self.destinations else self.name, self.name, self.kind)
+        return Series(
+            source=source,
+            destination=self.destinations[0] if self.destinations else self.name,
+            service=self.name,
+            probe=self.kind,
+        )
 
     def create_probe(self, series: Series, target: ProbeTarget) -> Probe:
         """Return one of this entry's probes. Its ID starts with the entry's name and a slash."""
         name = f"{self.name}/{series.source}/{series.destination}/{series.service}/{series.probe}"
-        return Probe(name, series, target, self.every_s, self.timeout_s, self.expect)
+        return Probe(
+            id=name, series=series, target=target, interval_s=self.every_s, timeout_s=self.timeout_s, expect=self.expect
+        )

@@ -94,7 +94,13 @@ class Sketch:
         count = sum(buckets.values())
         if "sum" not in data:
             values = {get_value(bucket): number for bucket, number in buckets.items()}
-            return cls(count, sum(v * n for v, n in values.items()), min(values), max(values), buckets)
+            return cls(
+                count=count,
+                total=sum(v * n for v, n in values.items()),
+                least=min(values),
+                most=max(values),
+                buckets=buckets,
+            )
         total, least, most = (check_seconds(data[name]) for name in ("sum", "min", "max"))
         return cls(count, total, least, most, buckets)
 

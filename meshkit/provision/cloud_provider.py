@@ -64,7 +64,15 @@ class CloudProvider:
                 self._open(record).apply()
             verb = "updated" if action == "update" else "created"
             text = "already up to date" if action == "keep" else f"{verb} {record.cloud_name}"
-            observe(Finished("cluster", clock.monotonic() - begin, record.name, action != "keep", text))
+            observe(
+                Finished(
+                    task="cluster",
+                    seconds=clock.monotonic() - begin,
+                    scope=record.name,
+                    changed=action != "keep",
+                    text=text,
+                )
+            )
 
         trials = [plan.record for plan in plans if _needs_trial(plan)]
         self._each(trials, lambda record: self._open(record).try_region())

@@ -76,7 +76,9 @@ class Inventory:
     def get_workspace(self, name: str, scope: str = "") -> Workspace:
         """Return the workspace for a cluster's name in the cloud."""
         block = self._backend.create_block(f"{self.federation}/{name}") if self._backend else None
-        return Workspace(self._folder.path / name, scope, block, self.clock, self.observe)
+        return Workspace(
+            path=self._folder.path / name, scope=scope, backend=block, clock=self.clock, observe=self.observe
+        )
 
     def save(self, *records: Record) -> None:
         """Add or replace records."""

@@ -108,7 +108,14 @@ def _name_claims(record: Record, claims: Sequence[Manifest], volumes: Sequence[M
         handle = staying.get(get_value(claim, "spec.volumeName"))
         why = f"its volume {handle} stays" if handle else ""
         metadata = claim["metadata"]
-        yield Deletion(record.name, CLAIM, metadata["name"], metadata["namespace"], why=why, is_final=not handle)
+        yield Deletion(
+            cluster=record.name,
+            kind=CLAIM,
+            name=metadata["name"],
+            namespace=metadata["namespace"],
+            why=why,
+            is_final=not handle,
+        )
 
 
 def _name_volumes(record: Record, volumes: Sequence[Manifest]) -> Iterator[Deletion]:

@@ -103,7 +103,7 @@ class GateWatch:
             if failure := gates.evaluate_port(self._gate, *counts, port):
                 return failure
         unit = gates.get_unit(exposure.ports)
-        verdict = gates.evaluate(self._gate, _count(new, name), _count(old, name), seconds, unit)
+        verdict = gates.evaluate(self._gate, new=_count(new, name), old=_count(old, name), seconds=seconds, unit=unit)
         return verdict._replace(text=verdict.text + blind_spots.describe_unchecked(exposure))
 
     def _read(self, meters: Mapping[str, Meter]) -> Mapping[str, MeshkitError]:

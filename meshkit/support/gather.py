@@ -81,14 +81,14 @@ def gather_bundle(context: Context, since_s: float, unlisted: Mapping[str, str])
     found = context.each(lambda dc: list(_read_datacenter(context, dc, since_s)), listed)
     parts = [_list_versions(), *(part for parts in found.values() for part in parts)]
     return Bundle(
-        context.federation.name,
-        context.clock.now(),
-        since_s,
-        evaluate(observation) if observation else None,
-        examination,
-        outcome,
-        tuple(part for part in parts if isinstance(part, File)),
-        (*gaps, *(part for part in parts if isinstance(part, UnavailableItem))),
+        federation=context.federation.name,
+        made_at=context.clock.now(),
+        since_s=since_s,
+        state=evaluate(observation) if observation else None,
+        examination=examination,
+        outcome=outcome,
+        files=tuple(part for part in parts if isinstance(part, File)),
+        gaps=(*gaps, *(part for part in parts if isinstance(part, UnavailableItem))),
     )
 
 

@@ -75,7 +75,11 @@ class Intervals:
     @classmethod
     def choose(cls, clusters: int) -> Intervals:
         """Return the intervals for a number of clusters."""
-        return cls() if clusters <= FEW_CLUSTERS else cls(60.0, 300.0, 3600.0, max(5.0, clusters / 10))
+        return (
+            cls()
+            if clusters <= FEW_CLUSTERS
+            else cls(results_s=60.0, state_s=300.0, history_s=3600.0, traffic_s=max(5.0, clusters / 10))
+        )
 
 
 def get_wait_s(interval_s: float, failures: int) -> float:

@@ -50,11 +50,11 @@ def find_capture_target(
     }
     names = dict(_list_local_names(kube, dc)) | _find_remote_names(context, dc)
     return CaptureTarget(
-        dc,
-        tuple(_get_name(each) for each in pods),
-        frozenset(listening) | set(ports),
-        names,
-        image or _find_agent_image(kube, dc) or get_python_image(context.federation),
+        datacenter=dc,
+        pods=tuple(_get_name(each) for each in pods),
+        ports=frozenset(listening) | set(ports),
+        names=names,
+        image=image or _find_agent_image(kube, dc) or get_python_image(context.federation),
     )
 
 

@@ -51,7 +51,9 @@ def watch(
     timing = parse_pace(selection.mechanism, interval=interval, rate=rate, timeout=timeout)
     wanted = ProbeRequest(*selection.ends, **selection.settings)
     now = time.time()
-    empty = ProbeReport("", now, now, (), notes=local_limits.describe_accuracy(wanted.sources))
+    empty = ProbeReport(
+        federation="", began=now, ended=now, windows=(), notes=local_limits.describe_accuracy(wanted.sources)
+    )
     if plain := agents.find_run(clusters, wanted, timing):
         _watch_plain(agents, plain, empty)
         return

@@ -44,7 +44,12 @@ def create_rules(directions: Mapping[Pair, Direction], places: Mapping[str, Plac
     for near, far in sorted(directions, key=lambda pair: (rank(pair[0]), rank(pair[1]))):
         if rank(near) < rank(far) and not places[near].is_cluster:
             peers = _parse(["0.0.0.0/0"]) if far == EVERYTHING else _get_ranges(places[far])
-            rule = Rule(peers, _get_ranges(places[near]), directions[near, far], directions[far, near])
+            rule = Rule(
+                peers=peers,
+                own=_get_ranges(places[near]),
+                outbound=directions[near, far],
+                inbound=directions[far, near],
+            )
             for node in places[near].nodes:
                 rules.setdefault(node, []).append(rule)
     return rules

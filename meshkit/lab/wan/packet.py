@@ -45,7 +45,7 @@ def decrement_ttl(packet: bytes) -> bytes | None:
 
 def time_exceeded(packet: bytes) -> bytes | None:
     """Return the ICMP error for an expired TTL."""
-    return _error(packet, TIME_EXCEEDED, 0, 0)
+    return _error(packet, kind=TIME_EXCEEDED, code=0, rest=0)
 
 
 def fragmentation_needed(packet: bytes, mtu: int) -> bytes | None:

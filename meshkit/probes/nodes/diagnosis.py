@@ -24,7 +24,14 @@ def find_faults(results: NodeResults) -> list[Fault]:
     for summary in results.list_current():
         series = summary.series
         lost = summary.failed + summary.resent
-        path = Path(series.source, series.service, summary.sent, lost, summary.failed, summary.main_reason)
+        path = Path(
+            source=series.source,
+            peer=series.service,
+            sent=summary.sent,
+            lost=lost,
+            failed=summary.failed,
+            reason=summary.main_reason,
+        )
         paths[series.destination].append(path)
     nodes = {node.name: node for node in results.nodes}
     faults: list[Fault] = []

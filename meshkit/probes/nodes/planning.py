@@ -33,7 +33,14 @@ DNS_NAME = "kubernetes.default.svc"
 
 def create_template(spec: ProbeSpec, name: str, target: ProbeTarget) -> Probe:
     """Return a template with the interval, timeout and expectations of an entry."""
-    return Probe(name, Series("", name, "", ""), target, spec.every_s, spec.timeout_s, spec.expect)
+    return Probe(
+        id=name,
+        series=Series(source="", destination=name, service="", probe=""),
+        target=target,
+        interval_s=spec.every_s,
+        timeout_s=spec.timeout_s,
+        expect=spec.expect,
+    )
 
 
 def create_own_templates(spec: ProbeSpec, port: int) -> list[Probe]:
@@ -87,12 +94,17 @@ class NodePlan:
             name = template.series.destination
             if name == PEERS and isinstance(template.target, TcpTarget):
                 for peer in self._peers[node]:
-                    series = Series(node, name, peer.name, peer.address)
+                    series = Series(source=node, destination=name, service=peer.name, probe=peer.address)
                     target = replace(template.target, host=peer.address)
                     yield replace(template, id=f"{node}/{peer.name}", series=series, target=target)
             else:
                 interval_s = get_shared_interval_s(template.interval_s, self._senders) * self._addresses[name]
-                yield replace(template, id=f"{node}/{number}", series=Series(node, name, "", ""), interval_s=interval_s)
+                yield replace(
+                    template,
+                    id=f"{node}/{number}",
+                    series=Series(source=node, destination=name, service="", probe=""),
+                    interval_s=interval_s,
+                )
 
 
 def _hash(ring: int, name: str) -> bytes:

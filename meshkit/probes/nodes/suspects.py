@@ -122,7 +122,7 @@ def _list_suspects(scope: str, here: str, there: str) -> Iterator[Suspect]:
         yield Suspect(scope, there, direction=IN)
     if here and there and here != there and scope in (NODE, *PATH_ATTRIBUTES):
         yield Suspect(scope, min(here, there), max(here, there))
-        yield Suspect(scope, here, there, OUT)
+        yield Suspect(scope=scope, name=here, other=there, direction=OUT)
         if scope != NODE:
             yield Suspect(scope, here, REST)
             yield Suspect(scope, there, REST)

@@ -71,11 +71,11 @@ def _points(windows: Sequence[Summary], span: Span, most: int = MAX_POINTS) -> l
     scale = WIDTH / length
     return [
         Point(
-            (each.begin - span[0]) * scale,
-            each.width_s * scale,
-            each.median_s,
-            each.latency.quantile(0.99) or 0.0,
-            each,
+            x=(each.begin - span[0]) * scale,
+            width=each.width_s * scale,
+            low=each.median_s,
+            high=each.latency.quantile(0.99) or 0.0,
+            summary=each,
         )
         for each in slots.values()
     ]

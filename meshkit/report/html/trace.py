@@ -52,4 +52,4 @@ def _hop(result: HopResult) -> Markup:
 
 def _finding(found: Finding) -> Markup:
     details = f"{found.hop}, {found.datacenter} · meshkit explain {found.code}"
-    return finding(SIGNS[found.severity], found.fact, found.text, found.fix, details)
+    return finding(mark=SIGNS[found.severity], title=found.fact, text=found.text, fix=found.fix, details=details)

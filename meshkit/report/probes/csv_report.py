@@ -39,7 +39,7 @@ def as_csv(report: ProbeReport) -> str:
         unmet[verdict.summary.series].append(verdict.condition)
     windows = [*report.windows, *(Summary(series, report.began, 0.0) for series in unmet.keys() - report.summaries)]
     for datacenter, why in report.missing.items():
-        series = Series(datacenter, "", "", "")
+        series = Series(source=datacenter, destination="", service="", probe="")
         windows.append(Summary(series, report.began, 0.0, fault=why))
         unmet[series].append(HAS_RESULTS)
     for window in sorted(windows, key=lambda window: (order(window.series), window.begin)):

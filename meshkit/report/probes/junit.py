@@ -27,7 +27,13 @@ def _cases(report: ProbeReport) -> Iterator[Case]:
         meaning = REASONS.get(verdict.summary.main_reason, "")
         yield Case(*names) if verdict.is_met else Case(*names, "failure", verdict.observed, meaning)
     for datacenter, why in sorted(report.missing.items()):
-        yield Case("datacenters", "datacenters", f"{datacenter} has results", "error", why)
+        yield Case(
+            suite="datacenters",
+            class_name="datacenters",
+            name=f"{datacenter} has results",
+            outcome="error",
+            message=why,
+        )
 
 
 def _list_verdicts(report: ProbeReport) -> Iterator[Verdict]:

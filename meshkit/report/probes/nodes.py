@@ -174,7 +174,7 @@ def _list_cases(report: NodeReport) -> Iterator[Case]:
                 names = cluster, f"{row.name} to {row.target}", verdict.condition
                 yield Case(*names) if verdict.is_met else Case(*names, "failure", verdict.observed)
     for cluster, why in sorted(report.missing.items()):
-        yield Case("clusters", "clusters", f"{cluster} has results", "error", why)
+        yield Case(suite="clusters", class_name="clusters", name=f"{cluster} has results", outcome="error", message=why)
 
 
 def as_csv(report: NodeReport) -> str:

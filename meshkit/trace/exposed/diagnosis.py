@@ -78,9 +78,9 @@ def _get_hops(evidence: ExposedEvidence, cause: Finding | None, *, works: bool) 
             continue
         result = _measure(evidence, hop)
         if cause and hop == cause.hop:
-            yield HopResult(hop, "degraded" if works else "broken", None, cause.text)
+            yield HopResult(hop=hop, verdict="degraded" if works else "broken", took_s=None, detail=cause.text)
         elif cause and order(hop) > order(cause.hop) and not (works and result.verdict == "passes"):
-            yield HopResult(hop, "not reached", None, "")
+            yield HopResult(hop=hop, verdict="not reached", took_s=None, detail="")
         else:
             yield result
 
@@ -104,7 +104,7 @@ def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:
         return _measure_application(evidence)
     elif evidence.mesh and not responses:
         probed = (each for each in evidence.mesh.hops if (each.hop, each.verdict) == (hop, "passes"))
-        return next(probed, HopResult(hop, "unknown", None, detail))
+        return next(probed, HopResult(hop=hop, verdict="unknown", took_s=None, detail=detail))
     elif hop == "network":
         took_s = min((each["rtt_s"] for each in responses if each["rtt_s"]), default=None)
     return HopResult(hop, "passes" if passes else "unknown", took_s, detail)
@@ -117,12 +117,17 @@ def _has_responded(detail: str) -> bool:
 def _measure_application(evidence: ExposedEvidence) -> HopResult:
     answer = evidence.answer
     if not answer or not evidence.succeeded:
-        return HopResult("service", "unknown", None, "no response")
+        return HopResult(hop="service", verdict="unknown", took_s=None, detail="no response")
     receivers = " or ".join(evidence.receivers) or "an unknown datacenter"
     if evidence.needs_jwt or evidence.is_elsewhere:
         why = "requests need a JWT" if evidence.needs_jwt else f"the request went to {receivers}"
         verdict: HopVerdict = "passes" if evidence.is_accepting else "not reached"
-        return HopResult("service", verdict, None, f"accepts connections; {why}" if evidence.is_accepting else why)
+        return HopResult(
+            hop="service",
+            verdict=verdict,
+            took_s=None,
+            detail=f"accepts connections; {why}" if evidence.is_accepting else why,
+        )
     return HopResult("service", "passes", answer["seconds"], f"{_describe_answer(evidence)} in {receivers}")
 
 

@@ -50,7 +50,7 @@ def _list_for_source_sidecar(evidence: Evidence) -> Iterator[Need]:
         if (service, datacenter) == (there.service, there.datacenter):
             yield from _list_for_sidecars(evidence)
         elif datacenter in (source.datacenter, destination.datacenter):
-            yield (Right(datacenter, "service", service, "read"),)
+            yield (Right(datacenter=datacenter, resource="service", name=service, access="read"),)
     mode = components.find_gateway_mode(evidence)
     if evidence.route.crosses and mode in ("local", "remote"):
         side = source if mode == "local" else destination

@@ -99,10 +99,10 @@ def _describe_policy(e: PlainEvidence, hop: Hop, check: PolicyCheck, *, is_cross
     if check.verdict == "allowed" or not is_crossed or e.failures:
         yield _create_hop(hop, check.verdict == "allowed", check.text)
     elif check.verdict == "unknown":
-        yield HopResult(hop, "passes", None, "the requests pass")
+        yield HopResult(hop=hop, verdict="passes", took_s=None, detail="the requests pass")
     else:
         why = "the rules depend on address translation" if e.is_remote else "the cluster may not enforce policies"
-        yield HopResult(hop, "passes", None, f"the requests pass; {why}")
+        yield HopResult(hop=hop, verdict="passes", took_s=None, detail=f"the requests pass; {why}")
 
 
 def _describe_application(e: PlainEvidence) -> HopResult:

@@ -87,7 +87,12 @@ class Layout:
         """Return the area behind the cards of one cloud."""
         left = self.get_card(first)
         right = self.get_card(last)
-        return Box(left.x - PADDING, MARGIN, right.x + right.width - left.x + 2 * PADDING, self.height - 2 * MARGIN)
+        return Box(
+            x=left.x - PADDING,
+            y=MARGIN,
+            width=right.x + right.width - left.x + 2 * PADDING,
+            height=self.height - 2 * MARGIN,
+        )
 
     def get_arrow(self, pair: Pair) -> Arrow:
         """Return the arrow from one card to another."""

@@ -39,10 +39,14 @@ def main() -> None:
 def _send(request: dict[str, Any]) -> None:
     target = Target(**request["target"])
     with connections.connect(target, [wire.PING]) as (ping,):
-        idle = Sender(Test(min(IDLE_S, request["seconds"]), max_bytes=1), ping, [], lambda _: None).run()
+        idle = Sender(
+            test=Test(min(IDLE_S, request["seconds"]), max_bytes=1), ping=ping, data=[], announce=lambda _: None
+        ).run()
     _emit("idle", **idle)
     rtt_s = statistics.median(idle["rtts"] or [0.0])
-    test = Test(request["seconds"], request["max_bytes"], request["max_in_flight"], rtt_s)
+    test = Test(
+        seconds=request["seconds"], max_bytes=request["max_bytes"], max_in_flight=request["max_in_flight"], rtt_s=rtt_s
+    )
     for count in request["connections"]:
         with connections.connect(target, [wire.PING, *[wire.DATA] * count]) as (ping, *data):
             result = Sender(test, ping, data, _emit).run()

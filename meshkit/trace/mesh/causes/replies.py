@@ -31,23 +31,60 @@ class Reason:
 
 
 REASONS = (
-    Reason("fault_injected", "its fault filter aborts requests", ("fault.aborts_injected",), ("fault filter abort",)),
-    Reason("rate_limited", "a rate limit is reached", (".rate_limited", ".over_limit"), ("local_rate_limited",)),
-    Reason("authorization_denied", "it requires a valid JWT", ("jwt_authn.denied",), ("Jwt ",)),
+    Reason(
+        code="fault_injected",
+        text="its fault filter aborts requests",
+        counters=("fault.aborts_injected",),
+        bodies=("fault filter abort",),
+    ),
+    Reason(
+        code="rate_limited",
+        text="a rate limit is reached",
+        counters=(".rate_limited", ".over_limit"),
+        bodies=("local_rate_limited",),
+    ),
+    Reason(
+        code="authorization_denied", text="it requires a valid JWT", counters=("jwt_authn.denied",), bodies=("Jwt ",)
+    ),
     Reason("authorization_denied", "its authorization service does not respond", ("ext_authz.error",)),
     Reason("authorization_denied", "its authorization service denies the request", ("ext_authz.denied",)),
     Reason("route_missing", "no route matches the request", (".no_route",)),
     Reason("route_missing", "the route leads to a cluster that does not exist", (".no_cluster",)),
-    Reason("rbac_denied", "its RBAC filter denies the request", ("rbac.denied",), ("RBAC: access denied",)),
-    Reason("upstream_failed", "it has no healthy endpoint", (".upstream_cx_none_healthy",), ("no healthy upstream",)),
-    Reason("upstream_failed", "a circuit breaker is open", ("_overflow",), ("reset reason: overflow",)),
-    Reason("upstream_failed", "the response is not valid HTTP", (".upstream_cx_protocol_error",), ("protocol error",)),
-    Reason("upstream_failed", "it can't connect to the next hop", (".upstream_cx_connect_fail",), ("connection fail",)),
     Reason(
-        "upstream_failed",
-        "the next hop closed or reset the connection",
-        (".upstream_rq_rx_reset", ".upstream_cx_destroy_remote_with_active_rq"),
-        ("upstream connect error",),
+        code="rbac_denied",
+        text="its RBAC filter denies the request",
+        counters=("rbac.denied",),
+        bodies=("RBAC: access denied",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="it has no healthy endpoint",
+        counters=(".upstream_cx_none_healthy",),
+        bodies=("no healthy upstream",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="a circuit breaker is open",
+        counters=("_overflow",),
+        bodies=("reset reason: overflow",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="the response is not valid HTTP",
+        counters=(".upstream_cx_protocol_error",),
+        bodies=("protocol error",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="it can't connect to the next hop",
+        counters=(".upstream_cx_connect_fail",),
+        bodies=("connection fail",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="the next hop closed or reset the connection",
+        counters=(".upstream_rq_rx_reset", ".upstream_cx_destroy_remote_with_active_rq"),
+        bodies=("upstream connect error",),
     ),
 )
 UNKNOWN = Reason("envoy_reply", "", ())

@@ -30,7 +30,7 @@ def _create_detection(timeout: Timeout, text: str, severity: Severity | None) ->
         names = {"kind": origin.kind, "name": origin.name}
     else:
         fix = f"raise {origin}"
-    return Detection(text, timeout.datacenter, timeout.hop, names, severity, fix)
+    return Detection(text=text, datacenter=timeout.datacenter, hop=timeout.hop, names=names, severity=severity, fix=fix)
 
 
 @CAUSES.add(

@@ -125,12 +125,12 @@ class Trace:
         destination = self._add_request_data(destination, sent, DESTINATION)
         source, destination = self._make_handshakes(source, destination)
         evidence = Evidence(
-            self.route,
-            taken_at,
-            source,
-            destination,
-            sent.request,
-            self.probes.measurements,
+            route=self.route,
+            taken_at=taken_at,
+            source=source,
+            destination=destination,
+            request=sent.request,
+            measurements=self.probes.measurements,
             unavailable={**self.unavailable, **self.probes.unavailable},
             by_name=self.by_name,
         )

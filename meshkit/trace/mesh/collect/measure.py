@@ -77,7 +77,7 @@ def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and w
     probes: dict[str, list[Probe]] = {}
 
     def add(side: PathEnd, name: str, target: ProbeTarget, timeout_s: float, times: int = 1) -> None:
-        series = Series(side.datacenter, "", "", name)
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
         made = (
             Probe(id=f"{name}/{n}", series=series, target=target, interval_s=10.0, timeout_s=timeout_s)
             for n in range(times)
@@ -104,7 +104,7 @@ def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and w
     service = there.service if by_name else "consul"
     add(source, measurement_keys.DNS, DnsTarget(f"{service}.service.{there.datacenter}.consul."), CONNECT_S)
     add(source, measurement_keys.CLUSTER_DNS, DnsTarget(CLUSTER_NAME), CONNECT_S)
-    _run(context, probes, {}, progress, (source, destination))
+    _run(context, probes, identities={}, progress=progress, sides=(source, destination))
 
 
 def probe_handshakes(
@@ -118,7 +118,7 @@ def probe_handshakes(
     probes: dict[str, list[Probe]] = {}
     if sidecar := get_sidecar_address(destination):
         # Even a bare connection makes a sidecar connect to its service, so this can't run before the tagged request.
-        series = Series(destination.datacenter, "", "", measurement_keys.SIDECAR)
+        series = Series(source=destination.datacenter, destination="", service="", probe=measurement_keys.SIDECAR)
         probes[destination.datacenter] = [
             Probe(id="sidecar", series=series, target=TcpTarget(*sidecar), interval_s=10.0, timeout_s=CONNECT_S)
         ]
@@ -131,7 +131,7 @@ def probe_handshakes(
             verify="mesh",
             identity=identity,
         )
-        series = Series(side.datacenter, "", "", name)
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
         probes.setdefault(side.datacenter, []).append(
             Probe(id=name, series=series, target=target, interval_s=10.0, timeout_s=HANDSHAKE_S)
         )

@@ -76,7 +76,9 @@ def _set_protocol(route: Route, backend: Backend, scheme: str) -> str:
     if route.kind == "HTTPRoute" and value != "https":
         return repairs.set_port_field(backend, "appProtocol", "kubernetes.io/h2c" if value == "h2c" else value)
     if "traefik" in route.controller:
-        return repairs.annotate(backend.context, "service", backend.service, TRAEFIK_PROTOCOL, value)
+        return repairs.annotate(
+            backend.context, kind="service", manifest=backend.service, key=TRAEFIK_PROTOCOL, value=value
+        )
     return ""
 
 

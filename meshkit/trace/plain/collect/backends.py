@@ -110,7 +110,13 @@ def _find_exact(objects: Objects, address: str, target: Target, matches: Matches
                 yield read_backend(objects, service, "node port", each["port"], target.transport)
     for pod in objects.search("Pod", fields=f"status.podIP={address},status.phase=Running") if address else ():
         if not pod["spec"].get("hostNetwork"):
-            single = Backend(objects.context, pod["metadata"]["namespace"], get_name(pod), "pod address", port)
+            single = Backend(
+                context=objects.context,
+                namespace=pod["metadata"]["namespace"],
+                name=get_name(pod),
+                entrance="pod address",
+                port=port,
+            )
             yield replace(
                 single, endpoints=[Endpoint(address, port, pod=pod)], pods=[pod], transport=target.transport or "TCP"
             )
@@ -124,7 +130,16 @@ def read_backend(objects: Objects, service: Manifest, entrance: Entrance, port: 
     offered = {each["protocol"]: each for each in spec.get("ports") or () if each["port"] == port}
     transport = transport or ("UDP" if "UDP" in offered and "TCP" not in offered else "TCP")
     chosen = offered.get(transport, {})
-    backend = Backend(objects.context, namespace, name, entrance, port, service, chosen, transport=transport)
+    backend = Backend(
+        context=objects.context,
+        namespace=namespace,
+        name=name,
+        entrance=entrance,
+        port=port,
+        service=service,
+        service_port=chosen,
+        transport=transport,
+    )
     if "externalName" in spec:
         return backend
     selector = spec.get("selector") or {}
@@ -156,4 +171,10 @@ def _parse_slice(backend: Backend, item: Manifest, pods: Sequence[Manifest]) -> 
         if not (get_value(each, "targetRef.name") or "").startswith(PREFIX):
             address = each["addresses"][0]
             is_ready = get_value(each, "conditions.ready") is not False
-            yield Endpoint(address, ports[0], is_ready, each.get("nodeName", ""), by_address.get(address))
+            yield Endpoint(
+                address=address,
+                port=ports[0],
+                is_ready=is_ready,
+                node=each.get("nodeName", ""),
+                pod=by_address.get(address),
+            )

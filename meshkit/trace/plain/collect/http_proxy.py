@@ -68,7 +68,14 @@ def find_denied_proxy(evidence: PlainEvidence, clusters: list[Objects]) -> Plain
     if not attempt or evidence.works or (attempt.stage, attempt.error) != ("connect", TIMEOUT):
         return None
     target = Target(attempt.address, int(evidence.proxy.rpartition(":")[2]), "tcp")
-    found = PlainEvidence(evidence.title, evidence.context, evidence.pod, target, evidence.options, evidence.via)
+    found = PlainEvidence(
+        title=evidence.title,
+        context=evidence.context,
+        pod=evidence.pod,
+        target=target,
+        options=evidence.options,
+        via=evidence.via,
+    )
     found.start_s = evidence.start_s
     found.proxy = evidence.proxy
     found.scheme = target.scheme

@@ -101,7 +101,7 @@ class Inspector:
         kube = self.session.kube[evidence.backend.context]
         namespace = pod["metadata"]["namespace"]
         with suppress(MeshkitError):
-            if not kube.can(Permission("get", "pods/portforward", "", namespace)):
+            if not kube.can(Permission(verb="get", resource="pods/portforward", group="", namespace=namespace)):
                 why = f"you may not get pods/portforward in namespace {namespace}"
                 evidence.unavailable["the pods' own responses"] = why
                 return

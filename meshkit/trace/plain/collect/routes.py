@@ -68,7 +68,13 @@ def _follow_ingresses(objects: Objects, ingresses: list[Manifest], target: Targe
             return Route(objects.context, "Ingress", ingress, "has path patterns, which only its controller evaluates")
     if not (choice := _choose(choices)):
         text = f"has no rule for {target.host}{target.path}"
-        return Route(objects.context, "Ingress", ingresses[0], text, "" if objects.is_partial else "unmatched")
+        return Route(
+            context=objects.context,
+            kind="Ingress",
+            manifest=ingresses[0],
+            text=text,
+            problem="" if objects.is_partial else "unmatched",
+        )
     _, ingress, path = choice
     route = Route(
         objects.context, "Ingress", ingress, "handles the request", controller=_find_controller(objects, ingress)

@@ -93,7 +93,14 @@ class Tracer:
         named, target = self._find_target(clusters)
 
         def create(wanted: Target) -> PlainEvidence:
-            created = PlainEvidence(self.title, self.source.cluster, pod, wanted, self.options, access.via)
+            created = PlainEvidence(
+                title=self.title,
+                context=self.source.cluster,
+                pod=pod,
+                target=wanted,
+                options=self.options,
+                via=access.via,
+            )
             created.start_s = access.start_s
             created.unavailable = unavailable
             created.first = Leg(named if wanted.port == target.port else None)
