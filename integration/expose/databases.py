@@ -1,4 +1,4 @@
-"""Create StatefulSets, and paste the commands of the guide to databases."""
+"""Paste the commands of the guide to databases, and remove what they create."""
 
 import json
 import re
@@ -21,23 +21,6 @@ def run_block(lab, block, *datacenters):
     done = paste(lab, f"set -e -o pipefail\n{rename(block, *datacenters)}")
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-def create_members(name, replicas, spec, port):
-    """Return a headless Service and its StatefulSet."""
-    labels = {"app": name}
-    service = {"clusterIP": "None", "selector": labels, "ports": [port]}
-    stateful_set = {
-        "serviceName": name,
-        "replicas": replicas,
-        "podManagementPolicy": "Parallel",
-        "selector": {"matchLabels": labels},
-        "template": {"metadata": {"labels": labels}, "spec": spec},
-    }
-    return (
-        {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": service},
-        {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": name}, "spec": stateful_set},
-    )
 
 
 def remove(lab, namespace, *contexts):

@@ -3,9 +3,10 @@
 import json
 
 import pytest
+from bench import stateful_sets
 from federation.mesh import wait_for
 
-from expose import apps, databases
+from expose import apps
 
 pytestmark = pytest.mark.lab
 SPACE = "ring"
@@ -19,7 +20,7 @@ def deploy(federated, tmp_path):
     lab.meshkit("lab", "load", str(apps.build_image()), *(f"--cluster={name}" for name in lab.names))
     probe = {"exec": {"command": ["curl", "-sfm5", "{{ .Values.peer }}:8080"]}, "timeoutSeconds": 10}
     spec = apps.create_pod("db", SCRIPT, readinessProbe=probe)["spec"]
-    service, stateful_set = databases.create_members(NAME, "REPLICAS", spec, {"port": 8080})
+    service, stateful_set = stateful_sets.create_members(NAME, "REPLICAS", spec, {"port": 8080})
     service["spec"]["publishNotReadyAddresses"] = True
     (tmp_path / "db/templates").mkdir(parents=True)
     (tmp_path / "db/Chart.yaml").write_text("{apiVersion: v2, name: db, version: 1.0.0}")

@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from bench import stateful_sets
 from expose.apps import Store, build_image, create_pod
 from federation.mesh import wait_for
 from pasting.shell import paste
@@ -27,7 +28,9 @@ class Shop(Store):
         probe = {"exec": {"command": check}, "periodSeconds": 2, "timeoutSeconds": 10, "failureThreshold": 1}
         spec = create_pod("db", REDIS, readinessProbe=probe)["spec"]
         port = {"name": "redis", "port": 6379}
-        self.apply(self.far, SHOP, *databases.create_members("db", 2, spec, port), create_pod("client", "sleep 9999"))
+        self.apply(
+            self.far, SHOP, *stateful_sets.create_members("db", 2, spec, port), create_pod("client", "sleep 9999")
+        )
         self.apply(self.near, SHOP, create_pod("client", "sleep 9999"))
         self.kubectl(self.far, SHOP, "rollout", "status", "statefulset/db")
 

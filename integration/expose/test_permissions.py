@@ -2,11 +2,10 @@
 
 import pytest
 import yaml
+from bench import stateful_sets
 from clusters import WEB_PORT, service, web
 from expose.accounts import EXAMPLE, log_in, use_exposer
 from federation.mesh import wait_for
-
-from expose import databases
 
 pytestmark = pytest.mark.lab
 
@@ -63,7 +62,7 @@ def test_example_is_enough_for_whole_life_of_exposure(lab, shop, exposer):
 
 def test_members_need_only_their_own_role_in_addition(lab, shop, exposer):
     near, far = lab.names
-    lab.apply(far, shop, *databases.create_members("db", 2, web()["spec"], {"port": WEB_PORT}))
+    lab.apply(far, shop, *stateful_sets.create_members("db", 2, web()["spec"], {"port": WEB_PORT}))
     lab.kubectl(far, "-n", shop, "rollout", "status", "statefulset/db")
     expose = ("expose", f"{far}/{shop}/db", "--to", near)
     refused = exposer.meshkit(*expose, check=False)

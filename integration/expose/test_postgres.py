@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from bench import stateful_sets
 from clusters import CUTS_LINKS
 from federation.mesh import wait_for
 from plain import real_servers
@@ -43,7 +44,7 @@ class Ledger:
     def start(self, name, script):
         context = self.places[f"{name}-0"]
         spec = real_servers.create_spec(script, 5432) | {"terminationGracePeriodSeconds": 0}
-        self.lab.apply(context, SPACE, *databases.create_members(name, 1, spec, {"port": 5432}))
+        self.lab.apply(context, SPACE, *stateful_sets.create_members(name, 1, spec, {"port": 5432}))
         self.lab.kubectl(context, "-n", SPACE, "rollout", "status", f"statefulset/{name}", "--timeout=300s")
         wait_for(lambda: "accepting" in self.run(f"{name}-0", f"pg_isready {LOCAL}; true"), "PostgreSQL")
 

@@ -10,12 +10,12 @@ import threading
 import time
 from contextlib import contextmanager
 
+from bench import stateful_sets
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from expose.apps import CALLING, SERVING, Store, build_image, create_pod
 from federation.mesh import wait_for
 
 import meshkit
-from expose import databases
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.lab import toolchain
 
@@ -84,7 +84,7 @@ class Shop(Store):
         spec = {"selector": {"matchLabels": {"app": "servers"}}, "template": template}
         servers = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "servers"}, "spec": spec}
         member = create_pod("db", REDIS, readinessProbe={"tcpSocket": {"port": 6379}, "periodSeconds": 1})["spec"]
-        members = databases.create_members("db", 1, member, {"name": "redis", "port": 6379})
+        members = stateful_sets.create_members("db", 1, member, {"name": "redis", "port": 6379})
         parts = [
             (self.far, SERVING, servers, *map(create_service, SERVICES), *members),
             (self.near, SERVING, servers, create_service("both")),

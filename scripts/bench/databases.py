@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench import plain_app
+from bench import plain_app, stateful_sets
 from bench.command import Figures
 from bench.exposure import NAMESPACE, TIMEOUT_S, Bench
 from bench.traffic import meshkit
@@ -80,19 +80,9 @@ def open_members(bench: Bench, count: int) -> Iterator[Figures]:
 
 
 def _create_members(name: str, count: int, pod: Manifest) -> list[Manifest]:
-    labels = {"app": name}
-    metadata = {"name": name, "namespace": NAMESPACE}
-    template = {"metadata": {"labels": labels}, "spec": pod | {"terminationGracePeriodSeconds": 1}}
-    spec = {"serviceName": name, "replicas": count, "selector": {"matchLabels": labels}, "template": template}
-    return [
-        {
-            "apiVersion": "v1",
-            "kind": "Service",
-            "metadata": metadata,
-            "spec": {"clusterIP": "None", "selector": labels},
-        },
-        {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata, "spec": spec},
-    ]
+    spec = pod | {"terminationGracePeriodSeconds": 1}
+    manifests = stateful_sets.create_members(name, count, spec, policy="OrderedReady")
+    return [each | {"metadata": {"name": name, "namespace": NAMESPACE}} for each in manifests]
 
 
 def _create_script(side: str, hosts: Mapping[str, str], port: int) -> str:
