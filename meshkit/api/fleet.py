@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
@@ -19,6 +18,7 @@ from meshkit.runtime.invocation import Invocation
 
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult
+    from meshkit.api.plain_clusters import ClusterChoice
     from meshkit.api.release_access import ReleaseChoice
     from meshkit.api.results import Result
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
+    from meshkit.probes.specs.request import ProbeRequest
     from meshkit.trace.plain.arguments import Via
     from meshkit.trace.result import Diagnosis
 
@@ -75,7 +76,8 @@ class Fleet:
     ) -> None:
         from meshkit.api.python_caller import attend
 
-        config, state = (str(Path(path).expanduser().absolute()) if path else "" for path in (kubeconfig, state_dir))
+        config = _expand_path(kubeconfig)
+        state = _expand_path(state_dir)
         if not all(each is None or callable(each) for each in (observe, confirm)):
             raise TypeError("observe and confirm must be functions")
         if config and not Path(config).exists():
@@ -116,7 +118,13 @@ class Fleet:
         """Create the clusters of a mesh.yaml, join them and install its applications, like ``meshkit up``."""
         from meshkit.api import provisioning
 
-        options = provisioning.Options(as_texts(allow_delete), clusters_only, force, dry_run, skip_quota_check)
+        options = provisioning.Options(
+            allow_delete=as_texts(allow_delete),
+            clusters_only=clusters_only,
+            force=force,
+            dry_run=dry_run,
+            skip_quota_check=skip_quota_check,
+        )
         with self._attend() as caller:
             return provisioning.provision(caller, os.fspath(file), options)
 
@@ -191,11 +199,21 @@ class Fleet:
 
         layers = (release_values.from_python(values),) if values else ()
         request = deployments.DeployRequest(
-            file=os.fspath(file), chart=os.fspath(chart), repo=repo, version=version, values=layers
+            file=os.fspath(file),
+            chart=os.fspath(chart),
+            repo=repo,
+            version=version,
+            values=layers,
+            canary=canary,
+            parallel=parallel,
+            on_failure=on_failure,
+            adopt=adopt,
+            heal=heal,
+            heal_secrets=heal_secrets,
+            wait=wait,
+            new_revision=new_revision,
+            no_placeholders=not placeholders,
         )
-        request = replace(request, canary=canary, parallel=parallel, on_failure=on_failure, adopt=adopt)
-        request = replace(request, heal=heal, heal_secrets=heal_secrets)
-        request = replace(request, wait=wait, new_revision=new_revision, no_placeholders=not placeholders)
         with self._attend() as caller:
             return deployments.deploy(caller, _choose(name, scope), request, dry_run=dry_run)
 
@@ -262,15 +280,12 @@ class Fleet:
         Load balancers need ``via``, because programs confirm everything by default.
         """
         from meshkit.api import plain_probes
-        from meshkit.api.plain_clusters import ClusterChoice
         from meshkit.probes.plain.settings import AgentSettings
-        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.request import parse_pace
 
-        wanted = ProbeRequest(
-            sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
-        )
+        wanted = _create_request(source, destination, mechanism, target)
         with self._attend() as caller:
-            choice = ClusterChoice(as_texts(contexts) or (() if tags else wanted.places), as_pairs(tags), namespace)
+            choice = _choose_clusters(contexts, tags, namespace, lambda: wanted.places)
             pace = parse_pace(mechanism, **timing)
             agents = AgentSettings(via, image, as_texts(source_ranges))
             return plain_probes.probe(
@@ -302,16 +317,13 @@ class Fleet:
         Load balancers need ``via``, because programs confirm everything by default.
         """
         from meshkit.api import node_probes
-        from meshkit.api.plain_clusters import ClusterChoice
         from meshkit.probes.plain.settings import AgentSettings
-        from meshkit.probes.specs.request import ProbeRequest, parse_pace
+        from meshkit.probes.specs.request import parse_pace
 
-        wanted = ProbeRequest(
-            sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
-        )
+        wanted = _create_request(source, destination, mechanism, target)
         run = node_probes.NodeRun(wanted, parse_pace(from_nodes=True, **timing), by, as_texts(expect))
         with self._attend() as caller:
-            choice = ClusterChoice(as_texts(contexts) or (() if tags else run.clusters), as_pairs(tags), namespace)
+            choice = _choose_clusters(contexts, tags, namespace, lambda: run.clusters)
             return node_probes.probe_plain(caller, choice, run, AgentSettings(via, image, as_texts(source_ranges)))
 
     def probe_bandwidth(
@@ -369,9 +381,15 @@ class Fleet:
         from meshkit.api import plain_traces
 
         with self._attend() as caller:
-            times = {"timeout": timeout, "watch": watch, "idle": idle}
             options = plain_traces.parse_options(
-                path=path, via=via, image=image, ca_file=ca_file, connections=connections, **times
+                path=path,
+                via=via,
+                image=image,
+                ca_file=ca_file,
+                connections=connections,
+                timeout=timeout,
+                watch=watch,
+                idle=idle,
             )
             return plain_traces.trace(caller, source, destination, as_texts(contexts), options, namespace=namespace)
 
@@ -393,6 +411,38 @@ class Fleet:
             from meshkit.api import backups  # only now, because deriving the backup's key takes much memory
 
             return backups.restore(caller, backup, as_bytes(passphrase), datacenter, context)
+
+
+def _expand_path(path: File | None) -> str:
+    return str(Path(path).expanduser().absolute()) if path else ""
+
+
+def _create_request(
+    source: str | Sequence[str],
+    destination: str | Sequence[str],
+    mechanism: str,
+    target: Mapping[str, object] | Sequence[str],
+) -> ProbeRequest:
+    from meshkit.probes.specs.request import ProbeRequest
+
+    return ProbeRequest(
+        sources=as_texts(source), destinations=as_texts(destination), mechanism=mechanism, target=as_pairs(target)
+    )
+
+
+def _choose_clusters(
+    contexts: Sequence[str],
+    tags: Mapping[str, str] | Sequence[str],
+    namespace: str,
+    list_named: Callable[[], Sequence[str]],
+) -> ClusterChoice:
+    """Select clusters by contexts and tags. Without both, select the clusters that a probe's arguments name."""
+    from meshkit.api.plain_clusters import ClusterChoice
+
+    chosen: Sequence[str] = as_texts(contexts)
+    if not chosen and not tags:
+        chosen = list_named()
+    return ClusterChoice(chosen, as_pairs(tags), namespace)
 
 
 def _choose(name: str, scope: Scope) -> ReleaseChoice:
