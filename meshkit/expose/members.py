@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.errors import UsageError
+from meshkit.fleet.pods import find_unready_containers
 from meshkit.kubernetes import get_containers, get_name, get_value, is_ready, is_selected
 from meshkit.model.exposure import ExposedPort, Exposure
 
@@ -101,12 +102,13 @@ class HeadlessService:
                 first = "correct the name" if self.stateful_sets or self.pods else "create the StatefulSet first"
                 raise UsageError(text, f"{first}, or use a number as targetPort", scope=scope)
             names.setdefault(target, port.get("name") or "")
-        names |= {number: "" for number in numbers if number not in names and all(p["port"] != number for p in used)}
-        is_single = len(names) == 1
-        return tuple(
-            ExposedPort(names[number] or ("" if is_single else f"port-{number}"), number, "tcp")
-            for number in sorted(names)
-        )
+        service_ports = {port["port"] for port in used}
+        for number in numbers:
+            if number not in service_ports:
+                names.setdefault(number, "")
+        if len(names) > 1:
+            names = {number: name or f"port-{number}" for number, name in names.items()}
+        return tuple(ExposedPort(names[number], number, "tcp") for number in sorted(names))
 
     def _list_own(self) -> list[Manifest]:
         return [each for each in self.stateful_sets if each["spec"].get("serviceName") == self.name]
@@ -119,16 +121,19 @@ class HeadlessService:
         target = port.get("targetPort") or port["port"]
         if isinstance(target, int):
             return target
-        pods = (*(each["spec"]["template"] for each in self.stateful_sets), *self.pods)
-        declared = (each for pod in pods for container in get_containers(pod) for each in container.get("ports") or ())
-        return next((each["containerPort"] for each in declared if each.get("name") == target), 0)
+        templates = [each["spec"]["template"] for each in self.stateful_sets]
+        for pod in (*templates, *self.pods):
+            for container in get_containers(pod):
+                for declared in container.get("ports") or ():
+                    if declared.get("name") == target:
+                        return int(declared["containerPort"])
+        return 0
 
 
 def _describe_pod(pod: Manifest) -> str:
     if is_ready(pod):
         return ""
-    statuses = get_value(pod, "status.containerStatuses") or ()
-    reason = next(filter(None, (get_value(each, "state.waiting.reason") for each in statuses)), "")
+    reason = "; ".join(f"{container}: {why}" for container, why in find_unready_containers(pod))
     return f"pod not ready ({reason or get_value(pod, 'status.phase')})"
 
 

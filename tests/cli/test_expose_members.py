@@ -178,7 +178,7 @@ def test_published_pod_that_does_not_start_is_not_ready(db):
     db.run(EXPOSE)
     db.pages["/request"]["error"] = "destination upstream_reset{Connection_refused}"
     assert "eks (no ready pods)" in db.run("expose list").out
-    assert "db-0 of Service db in eks/shop: pod not ready" in db.run("check", None).out
+    assert "db-0 of Service db in eks/shop: pod not ready (main: ErrImageNeverPull)" in db.run("check", None).out
     assert db.trace("aks/shop eks/shop/db-0.db", 1) == ("broken", "application_no_pods")
     assert "ErrImageNeverPull" in json.dumps(db.cause)
     assert "no member answers yet" in db.run(EXPOSE).err
