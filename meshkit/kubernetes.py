@@ -58,11 +58,16 @@ def is_ready_without(pod: Manifest, container: str) -> bool:
 def is_selected(selector: Manifest | None, labels: Mapping[str, str]) -> bool:
     """Return whether a label selector matches. An empty selector matches all labels."""
     selector = selector or {}
-    return (selector.get("matchLabels") or {}).items() <= labels.items() and all(
-        (labels.get(each["key"]) in each["values"] if each.get("values") else each["key"] in labels)
-        == (each["operator"] in ("In", "Exists"))
-        for each in selector.get("matchExpressions") or ()
-    )
+    has_labels = (selector.get("matchLabels") or {}).items() <= labels.items()
+    return has_labels and all(_is_met(each, labels) for each in selector.get("matchExpressions") or ())
+
+
+def _is_met(expression: Manifest, labels: Mapping[str, str]) -> bool:
+    """Return whether labels meet an expression with the operator In, NotIn, Exists or DoesNotExist."""
+    key = expression["key"]
+    values = expression.get("values")
+    is_found = labels.get(key) in values if values else key in labels
+    return is_found if expression["operator"] in ("In", "Exists") else not is_found
 
 
 def get_name(manifest: Manifest) -> str:

@@ -34,11 +34,16 @@ def as_pairs(given: Mapping[Any, object] | Sequence[str]) -> tuple[str, ...]:
     """Return a mapping as ``KEY=VALUE`` texts. A list repeats its key."""
     if not isinstance(given, Mapping):
         return as_texts(given)
-    return tuple(f"{k}={each}" for k, v in given.items() for each in (v if isinstance(v, list | tuple) else [v]))
+    pairs = []
+    for key, value in given.items():
+        values = value if isinstance(value, list | tuple) else [value]
+        pairs += [f"{key}={each}" for each in values]
+    return tuple(pairs)
 
 
 def as_bytes(passphrase: Passphrase) -> bytes | None:
     """Return a passphrase without a final newline, like one from a file, or None if it is empty."""
     if not isinstance(passphrase, Passphrase):
         raise TypeError(f"expected a passphrase as str or bytes, not {type(passphrase).__name__}")
-    return (passphrase.encode() if isinstance(passphrase, str) else passphrase or b"").rstrip(b"\r\n") or None
+    encoded = passphrase.encode() if isinstance(passphrase, str) else passphrase or b""
+    return encoded.rstrip(b"\r\n") or None

@@ -145,13 +145,8 @@ def _read(choice: ReleaseChoice, request: DeployRequest) -> App:
             f"{request.file} has no release {choice.name}",
             f"use one of: {', '.join(each.name for each in app.releases)}",
         )
-    if not (
-        choice.contexts
-        or choice.tags
-        or app.contexts
-        or app.tags
-        or all(each.placement.clusters or each.placement.tags for each in chosen)
-    ):
+    has_selection = choice.contexts or choice.tags or app.contexts or app.tags
+    if not has_selection and not all(each.placement.clusters or each.placement.tags for each in chosen):
         raise UsageError(
             "expected the clusters to deploy to",
             "add --context or --tag, or clusters or tags in app.yaml. To list both, run: meshkit discover",

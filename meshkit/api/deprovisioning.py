@@ -48,7 +48,9 @@ class Removal:
     @property
     def others(self) -> list[str]:
         """Return the datacenters whose clusters stay."""
-        return [name for name in (self.found.federation.contexts if self.found else ()) if name not in self.clusters]
+        if not self.found:
+            return []
+        return [name for name in self.found.federation.contexts if name not in self.clusters]
 
 
 def deprovision(caller: Caller, file: str, *, force: bool = False, dry_run: bool = False) -> ProvisionResult:

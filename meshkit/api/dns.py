@@ -32,6 +32,8 @@ def _format_diff(before: Any, after: Any, name: str) -> str:
     """Return a unified diff of two values. Convert values that are not strings to YAML."""
 
     def split(value: Any) -> list[str]:
-        return (value if isinstance(value, str) else yaml.safe_dump(value) if value else "").splitlines()
+        if isinstance(value, str):
+            return value.splitlines()
+        return yaml.safe_dump(value).splitlines() if value else []
 
     return "\n".join(difflib.unified_diff(split(before), split(after), name, name, lineterm=""))

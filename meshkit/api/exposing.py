@@ -69,8 +69,9 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
     )
     caller.say("; ".join(parts))
     old = exposures.find_or_create(opened.federation, new.namespace, new.hostname, "")
-    for text in headless.describe_changes(old, new) if old.sources else ():
-        caller.say(text)
+    if old.sources:
+        for text in headless.describe_changes(old, new):
+            caller.say(text)
     for text in options.find_ineffective(new):
         context.observe(Note(text))
     admission.check(context, find_places([new]))
@@ -87,7 +88,8 @@ def _confirm_losses(caller: Caller, old: Exposure, new: Exposure) -> None:
     """Ask before a new list drops entries, because the user may have meant to add to it."""
     if ports := sorted({port.port for port in old.ports} - {port.port for port in new.ports}):
         caller.confirm(f"stop exposing port {', '.join(map(str, ports))} of {new.hostname}?")
-    if new.allowed_ranges and (ranges := [each for each in old.allowed_ranges if each not in new.allowed_ranges]):
+    ranges = [each for each in old.allowed_ranges if each not in new.allowed_ranges]
+    if new.allowed_ranges and ranges:
         caller.confirm(f"remove {', '.join(ranges)} from the allowed ranges of {new.hostname}?")
 
 

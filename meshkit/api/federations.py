@@ -106,7 +106,11 @@ def render(
     """Render all datacenters. If ``make`` is set, create a missing CA and missing Secrets first."""
     with caller.connect(found.federation, found.state, all_of_them=True) as opened:
         unread = dict[str, MeshkitError]()
-        context = defaults.resolve_defaults(opened, on_error=unread.__setitem__)
+
+        def record_error(datacenter: str, error: MeshkitError) -> None:
+            unread[datacenter] = error
+
+        context = defaults.resolve_defaults(opened, on_error=record_error)
         rendered = rendering.render_datacenters(context, addresses, unread)
         if make and any(one.secrets is None for one in rendered):
             with context.state.locked():

@@ -85,12 +85,10 @@ def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, .
 def read_history(caller: Caller, choice: ReleaseChoice) -> tuple[HistoryEntry, ...]:
     """Return the entries of all clusters, oldest first."""
     with _search(caller, choice) as search:
-        found = [
-            entry
-            for name, seen in search.seen.items()
-            for each in seen
-            for entry in release_status.list_history(name, each)
-        ]
+        found: list[HistoryEntry] = []
+        for cluster, sightings in search.seen.items():
+            for sighting in sightings:
+                found += release_status.list_history(cluster, sighting)
     return tuple(sorted(found, key=lambda each: (each.started, each.cluster)))
 
 
@@ -134,7 +132,7 @@ def heal_release(caller: Caller, session: Session[PlainCluster], name: str, *, s
         for number, (cluster, found) in enumerate(repairs.items(), 1)
     )
     namespace = next((each.namespace for each in session.clusters), "")
-    deletions = tuple(deletion for found in repairs.values() for each in found for deletion in each.deletions)
+    deletions = healing.list_deletions(repairs)
     result = Rollout(name=name, namespace=namespace, version="", clusters=tuple(changes), deletions=deletions)
     if repairs and not dry_run:
         _confirm(caller, session, result, f"undo these changes to {name}?")

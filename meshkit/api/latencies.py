@@ -40,7 +40,8 @@ def _probe(
         named = {f"cluster-{number}": context for number, context in enumerate((destination, *sources))}
         caller.confirm(f"measure the latency with temporary pods in {', '.join(named.values())}?")
         clusters = ClusterChoice(list(map("=".join, named.items())))
-        request = ProbeRequest([*named][1:], [*named][:1])
+        destination_name, *source_names = named
+        request = ProbeRequest(sources=source_names, destinations=[destination_name])
         return named, plain_probes.probe(caller, plain_probes.PlainRun(clusters, request, pace, AgentSettings()))
     contexts = choice.find(caller)[0].contexts
     names = {context: name for name, context in contexts.items()}

@@ -209,9 +209,17 @@ class Mesh:
         from meshkit.api import probe_runs
         from meshkit.probes.specs.request import ProbeRequest, parse_pace
 
-        ends = (as_texts(source), as_texts(destination))
+        sources = as_texts(source)
+        destinations = as_texts(destination)
         pace = parse_pace(mechanism, **timing)
-        wanted = ProbeRequest(*ends, mechanism, as_pairs(target), as_texts(layers), identity)
+        wanted = ProbeRequest(
+            sources=sources,
+            destinations=destinations,
+            mechanism=mechanism,
+            target=as_pairs(target),
+            layers=as_texts(layers),
+            identity=identity,
+        )
         with (
             self._attend() as caller,
             probe_runs.prepare(caller, self._choice, wanted, pace, as_texts(expect)) as (context, spec),

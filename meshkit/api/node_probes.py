@@ -27,6 +27,7 @@ from meshkit.probes.nodes import node_report, planning
 from meshkit.probes.nodes.inventory import Node
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.plain import agents, routes, settings
+from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.settings import PODS, AgentSettings
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.specs import node_entries
@@ -239,10 +240,13 @@ def _find_routes(  # noqa: PLR0913, PLR0917 - a partial binds the first three
 ) -> tuple[dict[str, targets.Addresses], list[str]]:
     """Choose the routes with several agents of each cluster, so that a broken node doesn't decide."""
     responders = {name: found for name, some in nodes.items() if (found := _choose_responders(some))}
-    first, *spares = (
-        {name: temporary.get_agent(name, some[number % len(some)]) for name, some in responders.items()}
-        for number in range(max(map(len, responders.values())))
-    )
+
+    def choose_agents(turn: int) -> dict[str, Agent]:
+        return {name: temporary.get_agent(name, some[turn % len(some)]) for name, some in responders.items()}
+
+    turns = max(len(some) for some in responders.values())
+    first = choose_agents(0)
+    spares = [choose_agents(turn) for turn in range(1, turns)]
     chosen = plain_probes.choose_routes(caller, session, first, pairs, given, spares=spares)
     addresses: dict[str, dict[str, list[tuple[str, int]]]] = {}
     for (here, there), route in chosen.items():

@@ -55,8 +55,13 @@ class ClusterChoice:
     @property
     def options(self) -> str:
         """Return the options with which another command selects the same clusters."""
-        given = {"--context": self.contexts, "--tag": self.tags, "-n": [self.namespace] if self.namespace else []}
-        words = [word for option, values in given.items() for value in values for word in (option, value)]
+        words = []
+        for context in self.contexts:
+            words += ["--context", context]
+        for tag in self.tags:
+            words += ["--tag", tag]
+        if self.namespace:
+            words += ["-n", self.namespace]
         return shlex.join(words if self.tags else [*words, "--no-mesh"])
 
     def is_federation(self, *, partial: bool = False) -> bool:
@@ -66,7 +71,8 @@ class ClusterChoice:
             kube = clients.open_clusters([PlainCluster(context, context) for context in named])
         except MeshkitError:  # a federation needs all of its contexts, and ``connect`` reports the error
             return False
-        markers, errors = discover.read_markers(kube.__getitem__, named, self.namespace or DEFAULT_NAMESPACE)
+        namespace = self.namespace or DEFAULT_NAMESPACE
+        markers, errors = discover.read_markers(lambda context: kube[context], named, namespace)
         if not markers:
             # Other errors, such as a damaged or newer ConfigMap, come from a federation.
             return any(not isinstance(error, ForbiddenError | UnreachableError) for error in errors.values())

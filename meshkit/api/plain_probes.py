@@ -137,7 +137,8 @@ def _create_spec(run: PlainRun, clusters: Sequence[PlainCluster]) -> ProbeSpec:
     if LOCAL in names:
         context = shlex.quote(clusters[names.index(LOCAL)].context)
         raise UsageError(f"the name {LOCAL} means this machine", hint=f"rename the cluster: --context NAME={context}")
-    sources, destinations = ([find_name(w, clusters) for w in ends] for ends in (wanted.sources, wanted.destinations))
+    sources = [find_name(word, clusters) for word in wanted.sources]
+    destinations = [find_name(word, clusters) for word in wanted.destinations]
     is_between_clusters = not wanted.mechanism and set(destinations) <= set(names)
     layers = wanted.layers or ((NETWORK,) if is_between_clusters else ())
     wanted = replace(wanted, sources=sources, destinations=destinations, layers=layers)

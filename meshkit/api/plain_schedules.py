@@ -128,7 +128,14 @@ def _open_routes(plan: SchedulePlan, agents: Mapping[str, Agent]) -> routes.Rout
     if PODS in plan.via.values():
         return direct
     unrouted = {destination for (_, destination), route in direct.items() if not route.works}
-    via = {name: PUBLIC if name in unrouted else INTERNAL if kind == AUTO else kind for name, kind in plan.via.items()}
+    via = {}
+    for name, kind in plan.via.items():
+        if name in unrouted:
+            via[name] = PUBLIC
+        elif kind == AUTO:
+            via[name] = INTERNAL
+        else:
+            via[name] = kind
     return routes.open_load_balancers(plan.balancers, agents, pairs, via)
 
 

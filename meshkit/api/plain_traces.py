@@ -103,7 +103,9 @@ def trace_any(  # noqa: PLR0913 - the options of the command
     caller: Caller, source: str, destination: str, choice: FederationChoice, options: TraceOptions, *, by_name: bool
 ) -> Diagnosis:
     """Trace through a federation if the arguments name its services or one of its exposures, and else without."""
-    is_host = "://" in destination or ("/" not in destination and (":" in destination or source.count("/") > 1))
+    is_url = "://" in destination
+    has_port = ":" in destination
+    is_host = is_url or ("/" not in destination and (has_port or source.count("/") > 1))
     if is_host or "://" in source or trace_arguments.is_short(source, destination, choice):
         return trace(caller, source, destination, choice.contexts, options, namespace=choice.namespace)
     has_workload = source.count("/") > 1
@@ -117,7 +119,8 @@ def trace_any(  # noqa: PLR0913 - the options of the command
         return trace(caller, source, destination, choice.contexts, options)
     if has_workload and not is_exposure(federation, source, destination):
         invocation.get().federation = ""
-        source, destination = (_replace_datacenter(federation, each) for each in (source, destination))
+        source = _replace_datacenter(federation, source)
+        destination = _replace_datacenter(federation, destination)
         return trace(caller, source, destination, choice.contexts, options)
     if options != TraceOptions(options.path):
         hint = "remove the other options, or trace from CONTEXT/NAMESPACE/WORKLOAD to a URL"

@@ -172,12 +172,16 @@ def check_intentions(context: Context, spec: ProbeSpec, view: MeshView) -> Probe
     wanted = [
         replace(entry, every_s=timing.interval_s, timeout_s=timing.timeout_s)
         for entry in found.wanted
-        if set(entry.sources) <= set(spec.sources or entry.sources)
-        and set(entry.destinations) <= set(spec.destinations or entry.destinations)
+        if _is_within(entry.sources, spec.sources) and _is_within(entry.destinations, spec.destinations)
     ]
     # An expected refusal is not a broken path, so only the verdicts count.
     outcome = run_probes(context, wanted, timing, view)
     return replace(outcome, target_statuses=(), notes=(*found.notes, *outcome.notes))
+
+
+def _is_within(names: Sequence[str], selected: Sequence[str]) -> bool:
+    """Return whether all names are selected. An empty selection contains every name."""
+    return not selected or set(names) <= set(selected)
 
 
 def merge_reports(first: ProbeReport, second: ProbeReport) -> ProbeReport:

@@ -87,7 +87,12 @@ def _has_ended_with_lab(existing: Federation, plans: Sequence[Plan], inventory: 
 
 def _check(wanted: Federation, existing: Federation | None, plans: Sequence[Plan], inventory: Inventory) -> None:
     """Refuse now what the federation would refuse after the clusters were created."""
-    primary = existing.primary.name if existing else wanted.primary.name if inventory.content.owns_federation else ""
+    if existing:
+        primary = existing.primary.name
+    elif inventory.content.owns_federation:
+        primary = wanted.primary.name
+    else:
+        primary = ""
     for plan in plans:
         name = plan.record.name
         if name == primary and plan.old and not plan.old.removal:

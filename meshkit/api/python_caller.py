@@ -64,9 +64,10 @@ def _prepare(error: MeshkitError) -> None:
     error.hint = _clean(hints.complete(error.hint))
     error.args = (error.text,)
     notes = [error.detail, *map(hints.complete, getattr(error, "__notes__", ()))]
-    for part in error.errors if isinstance(error, CombinedError) else ():
-        _prepare(part)
-        notes += [f"- {part.message}", *part.__notes__]
+    if isinstance(error, CombinedError):
+        for part in error.errors:
+            _prepare(part)
+            notes += [f"- {part.message}", *part.__notes__]
     error.__notes__ = [_clean(note) for note in (*notes, error.hint and f"hint: {error.hint}") if note]
 
 

@@ -84,7 +84,8 @@ def _find_clusters(caller: Caller, app: App) -> Candidates:
     """Return the file's clusters. Those that can't be read have only their tags from tags.yaml."""
     own = tags.load()
     contexts = [each.name for each in read_contexts()]
-    named = dict.fromkeys([word if word in own else find_context(word) for word in app.contexts] or [*contexts, *own])
+    listed_in_app = [word if word in own else find_context(word) for word in app.contexts]
+    named = dict.fromkeys(listed_in_app or [*contexts, *own])
     known = {name: PlainCluster(datacenter_name(name), name, tags=own.get(name, {})) for name in named}
     if listed := [name for name in named if name in contexts]:
         read = selection.select(listed if app.contexts else ())

@@ -33,11 +33,12 @@ def rotate(  # noqa: PLR0913 - the options of the command
     steps = certificates.DUE_STEPS if if_due else catalog.get_steps(context.federation, names, is_key_lost=ca_key_lost)
     if context.federation.exposures and {"ca", "tokens"} & {*names}:
         # Proxies must trust a new CA before servers use it, and need new tokens when the old ones are revoked.
-        steps = tuple(
-            each
-            for step in steps
-            for each in ((step, credentials.RENEW) if step.name in ("trust", "revoke") else (step,))
-        )
+        with_renewals = []
+        for step in steps:
+            with_renewals.append(step)
+            if step.name in ("trust", "revoke"):
+                with_renewals.append(credentials.RENEW)
+        steps = tuple(with_renewals)
     if dry_run:
         return Result(context.federation, runner.run_dry(context, steps))
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")

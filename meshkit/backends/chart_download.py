@@ -65,7 +65,9 @@ def _walk(start: yaml.Event | None, events: Iterator[yaml.Event], path: _Path) -
         raise MeshkitError(f"the repository's index has more than {yaml_loader.MAX_DEPTH} levels", hint=OFFLINE)
     text = start.value if isinstance(start, yaml.ScalarEvent) else None
     yield path, "" if text in ("null", "~") else text
-    for place in count() if isinstance(start, yaml.CollectionStartEvent) else ():
+    if not isinstance(start, yaml.CollectionStartEvent):
+        return
+    for place in count():
         if isinstance(event := next(events), yaml.CollectionEndEvent):
             return
         if isinstance(start, yaml.SequenceStartEvent):

@@ -39,7 +39,10 @@ _LOSSES = (
 
 def describe(error: BaseException) -> str:
     """Return the first known reason in an exception and its causes, or an empty string."""
-    return next(filter(None, map(_get_reason, _list_causes(error))), "")
+    for cause in _list_causes(error):
+        if reason := _get_reason(cause):
+            return reason
+    return ""
 
 
 def is_lost(error: BaseException) -> bool:

@@ -133,7 +133,8 @@ class Exec:
             raise MeshkitError(f"pod {self._pod}: {reason}", detail=detail, scope=self._context)
 
     def _create_lost_error(self, error: Exception | None) -> UnreachableError:
-        why = f" ({reason})" if error and (reason := connection_failure.describe(error)) else ""
+        reason = connection_failure.describe(error) if error else ""
+        why = f" ({reason})" if reason else ""
         kind = LostConnectionError if error and connection_failure.is_lost(error) else UnreachableError
         return kind(
             f"lost the connection to pod {self._pod}{why}",

@@ -45,7 +45,9 @@ def read_contexts(files: str = "", *, strict: bool = False) -> tuple[ContextEntr
 def read_current_context() -> str:
     """Return the context that kubectl uses by default, or an empty string if the kubeconfig has no such context."""
     merged = merge()
-    return next((name for name in merged.current[:1] if name in merged.contexts), "")
+    if merged.current and merged.current[0] in merged.contexts:
+        return merged.current[0]
+    return ""
 
 
 def read_namespace(context: str) -> str:

@@ -138,8 +138,10 @@ class Connection:
         """Parse the client's first payload as a ClientHello. Add later segments while it is incomplete."""
         if (self.hello and not self._hello_start) or self.client.first is None:
             return
-        expected = self.client.first + self.from_begin + len(self._hello_start)
-        if (segment.sequence + bool(segment.flags & SYN) - expected) % SEQUENCES == 0:
+        syn_length = 1 if self.from_begin else 0  # a SYN takes one sequence number
+        expected = self.client.first + syn_length + len(self._hello_start)
+        payload_begin = segment.sequence + 1 if segment.flags & SYN else segment.sequence
+        if (payload_begin - expected) % SEQUENCES == 0:
             payload = self._hello_start + segment.payload
             self.hello = parse(payload)
             can_continue = len(segment.payload) == segment.length and len(payload) < MAX_HELLO

@@ -55,7 +55,7 @@ def add_errors(counts: dict[IcmpError, int], more: Mapping[IcmpError, int]) -> N
         counts[error] = counts.get(error, 0) + number
         detailed = [each for each in counts if each.sender]
         if len(detailed) > MAX_DIFFERENT:
-            rarest = min(detailed, key=counts.__getitem__)  # the oldest, so that a new error can become frequent
+            rarest = min(detailed, key=lambda each: counts[each])  # the oldest, so that a new error can become frequent
             rest = IcmpError(rarest.reason)
             counts[rest] = counts.get(rest, 0) + counts.pop(rarest)
 

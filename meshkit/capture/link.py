@@ -100,7 +100,8 @@ def _skip_nflog(data: bytes) -> int | None:
     while place + 4 <= len(data):
         is_big_endian = not data[place + 2]  # all types are below 256
         size = int.from_bytes(data[place : place + 2], "big" if is_big_endian else "little")
-        if data[place + 2 + is_big_endian] == NFLOG_PAYLOAD:
+        kind = data[place + 3] if is_big_endian else data[place + 2]
+        if kind == NFLOG_PAYLOAD:
             return place + 4
         place += max(4, size + -size % 4)
     return None

@@ -97,7 +97,8 @@ class CaptureSession:
             return
         if packet.point and (self._writer or self._sni):  # files can contain payloads
             packet = packet._replace(data=packet.data[: count_kept_bytes(packet.data)])
-        for selected in self._select(packet, connection) if self._sni else (packet,):
+        packets = self._select(packet, connection) if self._sni else (packet,)
+        for selected in packets:
             if self._writer and not self.is_full:
                 self._writer.write(selected)
             self._left -= 1

@@ -179,7 +179,21 @@ def key_of(connection: Connection) -> Key:
 
 
 def _create_connection(found: TcpSegment, pod: str, *, by_client: bool, from_begin: bool) -> Connection:
-    direction: Direction = "" if found.outgoing is None else "out" if found.outgoing == by_client else "in"
-    ends = (found.source, found.source_port), (found.destination, found.destination_port)
-    client, server = ends if by_client else ends[::-1]
-    return Connection(*client, *server, found.time_ns, found.time_ns, pod, direction, from_begin)
+    direction: Direction = ""
+    if found.outgoing is not None:
+        direction = "out" if found.outgoing == by_client else "in"
+    source = (found.source, found.source_port)
+    destination = (found.destination, found.destination_port)
+    client_address, client_port = source if by_client else destination
+    server_address, server_port = destination if by_client else source
+    return Connection(
+        client_address=client_address,
+        client_port=client_port,
+        server_address=server_address,
+        server_port=server_port,
+        began_ns=found.time_ns,
+        ended_ns=found.time_ns,
+        pod=pod,
+        direction=direction,
+        from_begin=from_begin,
+    )

@@ -16,9 +16,11 @@ def _find_view(state: FederationState) -> tuple[str, ConsulState] | None:
 
 
 def _find_missing_targets(state: FederationState) -> Iterator[Violation]:
-    name, view = _find_view(state) or ("", None)
+    if not (found := _find_view(state)):
+        return
+    name, view = found
     datacenters = {dc.name: dc for dc in state.datacenters}
-    for failover in view.failovers if view else ():
+    for failover in view.failovers:
         for target in failover.datacenters:
             if target not in datacenters:
                 text = f"{failover.service} fails over to the unknown datacenter {target}"
@@ -31,15 +33,19 @@ def _find_missing_targets(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_denied(state: FederationState) -> Iterator[Violation]:
-    name, view = _find_view(state) or ("", None)
-    for failover in view.failovers if view else ():
-        if view and not {failover.service, ANY} & view.accessible:
+    if not (found := _find_view(state)):
+        return
+    name, view = found
+    for failover in view.failovers:
+        if not {failover.service, ANY} & view.accessible:
             yield Violation(name, f"no intention allows connections to {failover.service}", failover.service)
 
 
 def _find_incomplete(state: FederationState) -> Iterator[Violation]:
-    name, view = _find_view(state) or ("", None)
-    for failover in view.failovers if view else ():
+    if not (found := _find_view(state)):
+        return
+    name, view = found
+    for failover in view.failovers:
         if not failover.managed:
             text = f"{failover.service} does not fail over if the gateway or network of a datacenter fails"
             yield Violation(name, text, failover.service)

@@ -129,8 +129,8 @@ CHECKS = (
         code="gateway_unknown",
         category="gateways",
         fact="all datacenters have the addresses of all mesh gateways",
-        hint="allow connections from all datacenters to the primary datacenter's gateway. Show the gateway's address with: "
-        "meshkit status",
+        hint="allow connections from all datacenters to the primary datacenter's gateway. "
+        "Show the gateway's address with: meshkit status",
         find_violations=_find_unknown,
         codes=frozenset({"gateway_not_known"}),
     ),

@@ -25,12 +25,10 @@ def _find_missing(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_invalid(state: FederationState) -> Iterator[Violation]:
-    return (
-        Violation(dc.name, f"{dc.name}: {c.name}: {fault}")
-        for dc in state.datacenters
-        for c in dc.certificates
-        for fault in c.faults
-    )
+    for dc in state.datacenters:
+        for certificate in dc.certificates:
+            for fault in certificate.faults:
+                yield Violation(dc.name, f"{dc.name}: {certificate.name}: {fault}")
 
 
 def _find_expiring(state: FederationState) -> Iterator[Violation]:

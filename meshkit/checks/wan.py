@@ -75,7 +75,9 @@ def _create_hint(state: FederationState, *datacenters: str) -> str:
 
 def _find_missing_services(state: FederationState) -> Iterator[Violation]:
     for dc in state.datacenters:
-        for other, services in dc.consul.catalogs.items() if dc.consul else ():
+        if not dc.consul:
+            continue
+        for other, services in dc.consul.catalogs.items():
             if probe_service(other) not in services:
                 text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
                 yield Violation(other, text, hint=_create_hint(state, dc.name, other))
@@ -85,7 +87,8 @@ ADDRESSES = Check(
     code="server_address_outdated",
     category="wan",
     fact="all datacenters have the current addresses of all Consul servers",
-    hint="wait 3 minutes. If the warning remains, ignore it, because requests use only the addresses of the mesh gateways",
+    hint="wait 3 minutes. If the warning remains, ignore it, "
+    "because requests use only the addresses of the mesh gateways",
     find_violations=_find_old_addresses,
     on_failure="warn",
 )

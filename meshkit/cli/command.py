@@ -182,11 +182,12 @@ def _expand_dataclasses(function: Callable[..., Any]) -> Callable[..., Any]:
         made = {name: kind(**{f.name: given.pop(f.name) for f in fields(kind)}) for name, kind in groups.items()}
         return function(**given, **made)
 
-    params = [
-        expanded
-        for name, param in signature.parameters.items()
-        for expanded in (_get_fields(groups[name]) if name in groups else [param.replace(kind=param.KEYWORD_ONLY)])
-    ]
+    params: list[inspect.Parameter] = []
+    for name, param in signature.parameters.items():
+        if name in groups:
+            params += _get_fields(groups[name])
+        else:
+            params.append(param.replace(kind=param.KEYWORD_ONLY))
     call.__signature__ = signature.replace(parameters=params)  # type: ignore[attr-defined]
     return call
 

@@ -45,7 +45,8 @@ def sources(incomplete: str) -> list[str]:
     """Complete the sources of probes: datacenters and ``local``."""
     from meshkit.probes.probe_spec import LOCAL
 
-    return [*datacenters(incomplete), *(name for name in (LOCAL,) if name.startswith(incomplete))]
+    names = datacenters(incomplete)
+    return [*names, LOCAL] if LOCAL.startswith(incomplete) else names
 
 
 def mechanisms(incomplete: str) -> list[str]:

@@ -63,8 +63,10 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
         columns = ("datacenter", "state", "configuration", "address", "lookup")
         cells = [(n, s.state, s.name, s.address or "-", why or "succeeded") for n, (s, why) in found.items()]
         console.print_table(columns, cells)
-    if any(s.state == "outdated" or (why and (s.has_entry or s.user_object)) for s, why in found.values()):
-        raise typer.Exit(1)
+    for entry, failure in found.values():
+        is_configured = entry.has_entry or entry.user_object
+        if entry.state == "outdated" or (failure and is_configured):
+            raise typer.Exit(1)
 
 
 def _change(federation: ExistingFederation, timeout: str = "1m", *, dry_run: bool, enabled: bool) -> None:

@@ -184,23 +184,24 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
         typer.echo("no Service is exposed")
     else:
         names = [name for each in found for name in {each.name, each.hostname}]
-        rows = [
-            (
-                f"{each.namespace}/{each.hostname}" if names.count(each.hostname) > 1 else each.hostname,
-                ", ".join(dict.fromkeys(each.hosts.values())) or f"{each.namespace}/{each.service}",
-                ", ".join(f"{port}/{protocol}" for port, protocol in each.ports.items()),
-                ", ".join(f"{name} ({state})" for name, state in each.states.items()),
-                ", ".join(each.callers),
-                " ".join(f"{name}={weight}" for name, weight in each.weights.items())
-                or _format_members(each)
-                or "nearest",
-                _format_isolation(each.isolation),
-            )
-            for each in found
-        ]
+        rows = [_create_row(each, is_ambiguous=names.count(each.hostname) > 1) for each in found]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
         if problems := [problem for each in found for problem in each.problems if problem.severity != "warning"]:
             console.print_text("\n".join(status.describe_problems(problems)))
+
+
+def _create_row(exposed: ExposedService, *, is_ambiguous: bool) -> tuple[str, ...]:
+    hosts = ", ".join(dict.fromkeys(exposed.hosts.values()))
+    weights = " ".join(f"{name}={weight}" for name, weight in exposed.weights.items())
+    return (
+        f"{exposed.namespace}/{exposed.hostname}" if is_ambiguous else exposed.hostname,
+        hosts or f"{exposed.namespace}/{exposed.service}",
+        ", ".join(f"{port}/{protocol}" for port, protocol in exposed.ports.items()),
+        ", ".join(f"{name} ({state})" for name, state in exposed.states.items()),
+        ", ".join(exposed.callers),
+        weights or _format_members(exposed) or "nearest",
+        _format_isolation(exposed.isolation),
+    )
 
 
 def _format_members(exposed: ExposedService) -> str:

@@ -67,7 +67,12 @@ def configure(
     with federation.open() as opened:
         wanted = service_failover.resolve(opened, service, names)
         changed = False if dry_run else service_failover.write(opened, wanted)
-    suffix = " (dry run)" if dry_run else "" if changed else " (unchanged)"
+    if dry_run:
+        suffix = " (dry run)"
+    elif changed:
+        suffix = ""
+    else:
+        suffix = " (unchanged)"
     typer.echo(f"requests for {service} go to the caller's datacenter, then to {', '.join(wanted.datacenters)}{suffix}")
 
 

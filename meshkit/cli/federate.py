@@ -184,8 +184,9 @@ def _adopt(clusters: Sequence[str], settings: FederationSettings, execution: Exe
             console.print_json(report.as_json(found.contexts, found.facts, found.problems, found.consequences))
             return
         typer.echo(formatting.table(*report.as_table(found.contexts, found.facts)), err=not execution.dry_run)
-        for line in report.as_text(found.federation, found.consequences) if found.federation else ():
-            typer.echo(line, err=not execution.dry_run)
+        if found.federation:
+            for line in report.as_text(found.federation, found.consequences):
+                typer.echo(line, err=not execution.dry_run)
 
     name = settings.federation or DEFAULT_FEDERATION
     file = settings.ca_passphrase_file

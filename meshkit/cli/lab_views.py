@@ -26,16 +26,13 @@ def cluster_table(clusters: Sequence[ClusterStatus]) -> Table:
 
 def api_path_table(clusters: Sequence[ClusterStatus]) -> Table:
     """Return a row for each cluster with a slow or unreliable path to its API server."""
-    rows = [
-        (
-            c.name,
-            _ms(path.delay_s),
-            f"1 of {path.drop_every}" if path.drop_every else "-",
-            format_duration(path.cut_every_s) if path.cut_every_s else "-",
-        )
-        for c in clusters
-        if (path := c.traffic.api_path) != settings.DIRECT
-    ]
+    rows = []
+    for cluster in clusters:
+        path = cluster.traffic.api_path
+        if path != settings.DIRECT:
+            lost = f"1 of {path.drop_every}" if path.drop_every else "-"
+            cut_every = format_duration(path.cut_every_s) if path.cut_every_s else "-"
+            rows.append((cluster.name, _ms(path.delay_s), lost, cut_every))
     return ("api server", "delay", "lost connections", "cut every"), rows
 
 

@@ -30,7 +30,10 @@ class TraceCommand(Command):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments with placeholders for such URLs, and then restore only the destination."""
-        hidden = [f"{found[1]}..." if (found := URL_WITH_SECRETS.fullmatch(each)) else each for each in args]
+        hidden = []
+        for argument in args:
+            url = URL_WITH_SECRETS.fullmatch(argument)
+            hidden.append(f"{url[1]}..." if url else argument)
         originals = dict(zip(hidden, args, strict=True))
         rest = super().parse_args(ctx, hidden)
         if destination := originals.get(ctx.params.get("destination")):

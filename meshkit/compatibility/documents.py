@@ -79,5 +79,6 @@ def _find_objects(value: Any, path: Sequence[str]) -> Iterator[dict[str, Any]]:
     elif value is not None and not path:
         yield value
     elif value is not None:
-        for child in value.values() if path[0] == "*" else [value[path[0]]]:
+        children = value.values() if path[0] == "*" else [value[path[0]]]
+        for child in children:
             yield from _find_objects(child, path[1:])

@@ -82,9 +82,10 @@ class _Reader:
             return {name: self.convert(value, (*where, name), get_line(key)) for name, (key, value) in pairs}
         if isinstance(node, yaml.SequenceNode):
             items = [self.convert(item, (*where, str(n)), get_line(item)) for n, item in enumerate(node.value)]
-            causes = (self.document.ambiguous.get((*where, str(n))) for n in range(len(items)))
-            if cause := next(filter(None, causes), None):
-                self.document.ambiguous[where] = cause
+            for number in range(len(items)):
+                if cause := self.document.ambiguous.get((*where, str(number))):
+                    self.document.ambiguous[where] = cause
+                    break
             return items
         if node.tag not in _TAGS:
             raise YamlError("the value has an unknown type, because it starts with !", line, "put the value in quotes")

@@ -54,8 +54,6 @@ def list_kinds(manifest: Manifest) -> list[tuple[str, str]]:
     versions = get_value(manifest, "spec.versions") if manifest["kind"] == CRD else None
     group = get_value(manifest, "spec.group")
     kind = str(get_value(manifest, "spec.names.kind"))
-    return [
-        (f"{group}/{each.get('name')}", kind)
-        for each in (versions if isinstance(versions, list) else ())
-        if get_value(each, "served")
-    ]
+    if not isinstance(versions, list):
+        return []
+    return [(f"{group}/{each.get('name')}", kind) for each in versions if get_value(each, "served")]

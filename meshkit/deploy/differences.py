@@ -28,12 +28,18 @@ def compare_objects(
 
     ``namespace`` is that of objects without one. The ``kept`` objects leave the release, but stay in the cluster.
     """
-    before, after = (
-        {(get_title(each), each["metadata"].get("namespace") or namespace): each for each in side}
-        for side in (old, new)
-    )
+
+    def identify(manifest: Manifest) -> tuple[str, str]:
+        return get_title(manifest), manifest["metadata"].get("namespace") or namespace
+
+    before = {identify(each): each for each in old}
+    after = {identify(each): each for each in new}
     for key, each in after.items():
-        yield from (f"~ {key[0]}: {line}" for line in compare(before[key], each)) if key in before else [f"+ {key[0]}"]
+        title, _ = key
+        if key in before:
+            yield from (f"~ {title}: {line}" for line in compare(before[key], each))
+        else:
+            yield f"+ {title}"
     for key, each in before.items():
         if key not in after:
             yield f"= {key[0]}: stays in the cluster, because it is marked keep" if each in kept else f"- {key[0]}"
@@ -53,7 +59,8 @@ def compare(old: Any, new: Any, path: str = "") -> Iterator[str]:
         for name in old | new:
             yield from compare(old.get(name), new.get(name), f"{path}.{name}" if path else name)
     elif key := find_key(old, new):
-        before, after = ({each[key]: each for each in side or ()} for side in (old, new))
+        before = {each[key]: each for each in old or ()}
+        after = {each[key]: each for each in new or ()}
         for name in before | after:
             yield from compare(before.get(name), after.get(name), f"{path}[{name}]")
     elif (
@@ -62,8 +69,12 @@ def compare(old: Any, new: Any, path: str = "") -> Iterator[str]:
         and not any(isinstance(each, dict | list) for each in (old, new))
     ):
         yield f"{path}: {'none' if old is None else old} -> {'none' if new is None else new}"
+    elif old is None:
+        yield f"{path} added"
+    elif new is None:
+        yield f"{path} removed"
     else:
-        yield f"{path} {'added' if old is None else 'removed' if new is None else 'changed'}"
+        yield f"{path} changed"
 
 
 def find_key(*lists: Any) -> str:

@@ -15,6 +15,7 @@ from meshkit.events import Finished, Note
 from meshkit.fleet.cluster import PlainCluster
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.session import Session
+from meshkit.model.deletions import Deletion
 
 
 def find_repairs(session: Session[PlainCluster], sites: Mapping[str, Site], *, secrets: bool) -> dict[str, list[Drift]]:
@@ -45,12 +46,18 @@ def find_repairs(session: Session[PlainCluster], sites: Mapping[str, Site], *, s
     return {name: found for name, found in session.each(find).items() if found}
 
 
+def list_deletions(repairs: Mapping[str, list[Drift]]) -> tuple[Deletion, ...]:
+    """Return the data that the repairs would delete in all clusters."""
+    drifts = [drift for found in repairs.values() for drift in found]
+    return tuple(deletion for drift in drifts for deletion in drift.deletions)
+
+
 def heal(run: Run, *, secrets: bool) -> None:
     """Repair one cluster after the other, and wait for its pods. A failure doesn't stop the other clusters."""
     session = run.session
     sites = session.each(lambda each: run.read(each.name))
     repairs = find_repairs(session, sites, secrets=secrets)  # the confirmation may have taken long
-    session.approvals.require(one for found in repairs.values() for each in found for one in each.deletions)
+    session.approvals.require(list_deletions(repairs))
     entries = {
         name: Entry("heal", sites[name].current.version, revision=sites[name].current.number, result="running")
         for name in repairs

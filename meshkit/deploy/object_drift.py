@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from functools import partial, reduce
-from typing import Any, cast
+from functools import partial
+from typing import Any
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.config.helm_values import merge
@@ -124,15 +124,26 @@ def _describe_repair(kube: Kube, ref: Ref, live: Manifest, healed: Manifest) -> 
 def _keep_protections(healed: Manifest, live: Manifest) -> Manifest:
     """Return a repaired object that deletes no data which the live object keeps."""
     for *path, value in PROTECTIONS:
-        if (
-            reduce(lambda found, key: found.get(key) if isinstance(found, dict) else None, path, cast(Any, live))
-            == value
-        ):
-            healed = merge(healed, reduce(lambda below, key: {key: below}, reversed(path), cast(Any, value)))
+        if _get_nested(live, path) == value:
+            healed = merge(healed, _nest(path, value))
     if losses.deletes_claims_when_scaled(healed):
         replicas = max(get_value(each, "spec.replicas") or 0 for each in (healed, live))
         healed = merge(healed, {"spec": {"replicas": replicas, "ordinals": get_value(live, "spec.ordinals")}})
     return healed
+
+
+def _get_nested(value: Any, path: Sequence[str]) -> Any:
+    """Return the value at a path, or None. Unlike in ``get_value``, keys can contain dots."""
+    for key in path:
+        value = value.get(key) if isinstance(value, dict) else None
+    return value
+
+
+def _nest(path: Sequence[str], value: Any) -> Any:
+    """Return an object that has only this value at a path."""
+    for key in reversed(path):
+        value = {key: value}
+    return value
 
 
 def _find_discarded_keys(healed: Manifest, live: Manifest) -> list[str]:

@@ -122,16 +122,22 @@ def _choose(release: Release, eligible: Sequence[PlainCluster], members: Collect
     left = sorted(eligible, key=lambda each: hashlib.sha256(f"{release.name}/{each.name}".encode()).digest())
     # An unreachable member's group is unknown. New groups must not move a release that is already spread.
     own = [groups[name] for name in groups if name in members]
-    keeps = "" in own or (rules.count and len({*own}) >= min(rules.count, 2))
-    number = (
-        rules.count or (len(own) if "" in own else len({*groups.values()}))
-        if rules.count or rules.spread
-        else len(left)
-    )
+    keeps_members = "" in own or bool(rules.count and len(set(own)) >= min(rules.count, 2))
+    if rules.count:
+        number = rules.count
+    elif not rules.spread:
+        number = len(left)
+    elif "" in own:
+        number = len(own)
+    else:
+        number = len(set(groups.values()))
+
+    def rank(cluster: PlainCluster) -> tuple[bool, int, bool]:
+        is_new = cluster.name not in members
+        return keeps_members and is_new, used[groups[cluster.name]], is_new
+
     while left and len(chosen) < number:
-        best = min(
-            left, key=lambda c: (bool(keeps) and c.name not in members, used[groups[c.name]], c.name not in members)
-        )
+        best = min(left, key=rank)
         left.remove(best)
         chosen.append(best)
         used[groups[best.name]] += 1

@@ -22,12 +22,14 @@ def describe_rollout(rollout: Waves) -> Rollout:
             return ClusterChange(name, "skipped" if name in plan.extent.skipped else "not chosen", reason)
         current = target.site.current
         if name not in waves or not target.is_outdated:
+            if name in waves:
+                action = "verify"
+            elif target.is_outdated:
+                action = "standby"
+            else:
+                action = "none"
             return ClusterChange(
-                cluster=name,
-                action="verify" if name in waves else "standby" if target.is_outdated else "none",
-                reason=reason,
-                wave=waves.get(name, 0),
-                installed=current.version,
+                cluster=name, action=action, reason=reason, wave=waves.get(name, 0), installed=current.version
             )
         transition = rollout.transitions[name]
         new = routed_services.route(transition.new, routes) if target.is_previewed else transition.new

@@ -79,7 +79,8 @@ class Planner:
                 raise error
         session.raise_errors(errors, len(plan.extent.clusters))
         newest = records.find_newest(each.record for each in sites.values())
-        waves = [wave for each in order if (wave := [name for name in each if targets[name].needs_work])]
+        needing_work = ([name for name in wave if targets[name].needs_work] for wave in order)
+        waves = [wave for wave in needing_work if wave]
         return replace(plan, targets=targets, continued=newest if _continues(newest, targets) else None, waves=waves)
 
     def _check_selectors(self, release: Release, chosen: Sequence[PlainCluster]) -> None:

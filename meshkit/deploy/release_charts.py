@@ -102,10 +102,12 @@ def _obtain(deployer: Deployer, release: Release, folder: Path, place: Path) -> 
 
 
 def _read_files(path: Path) -> dict[str, bytes]:
+    files = {}
     with tarfile.open(path) as archive:
-        return {
-            each.name: content.read() for each in archive if each.isfile() and (content := archive.extractfile(each))
-        }
+        for member in archive:
+            if member.isfile() and (content := archive.extractfile(member)):
+                files[member.name] = content.read()
+    return files
 
 
 def _compute_digest(files: Mapping[str, bytes]) -> str:

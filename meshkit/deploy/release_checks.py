@@ -66,7 +66,10 @@ def run_check(session: Session[PlainCluster], cluster: PlainCluster, check: Chec
             for each in kube.list("Pod", cluster.namespace, selector=selector)
             if is_ready(each) and not each["metadata"].get("deletionTimestamp")
         ]
-        return next(filter(None, call_each(ask, pods, limit=4)), "") if pods else "no pod is ready"
+        if not pods:
+            return "no pod is ready"
+        problems = call_each(ask, pods, limit=4)
+        return next((problem for problem in problems if problem), "")
 
     try:
         session.wait(readiness.TASK, cluster.name, pending, timeout_s=min(TIMEOUT_S, session.timeout_s))

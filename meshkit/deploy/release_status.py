@@ -49,14 +49,16 @@ def summarize(seen: Mapping[str, Iterable[Sighting]]) -> list[ReleaseStatus]:
             sighting = sightings.get(cluster) or Sighting(Record(name, namespace))
             last = sighting.record.last
             if sighting.record.is_member or (cluster in newest.extent.skipped and newest.last.action == "deploy"):
+                state, detail = _get_state(cluster, sighting, newest)
                 found.append(
                     ReleaseStatus(
-                        name,
-                        namespace,
-                        cluster,
-                        last.installed,
-                        last.revision or last.before,
-                        *_get_state(cluster, sighting, newest),
+                        name=name,
+                        namespace=namespace,
+                        cluster=cluster,
+                        version=last.installed,
+                        revision=last.revision or last.before,
+                        state=state,
+                        detail=detail,
                     )
                 )
     return found

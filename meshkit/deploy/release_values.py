@@ -8,7 +8,7 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial, reduce
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +33,11 @@ REFERENCE_KEY = re.compile(r"existing|pullsecrets|keyref|(name|ref|path|file|url
 
 def combine(layers: Iterable[Layer], note: Callable[[str], object] = lambda _: None) -> Values:
     """Merge values and values files. Later ones take precedence. ``note`` receives the files' repeated keys."""
-    return reduce(merge, (_read_file(each, note) if isinstance(each, Path) else each for each in layers), Values())
+    combined = Values()
+    for layer in layers:
+        values = _read_file(layer, note) if isinstance(layer, Path) else layer
+        combined = merge(combined, values)
+    return combined
 
 
 def from_python(values: Mapping[Any, Any]) -> Values:

@@ -95,9 +95,9 @@ class Revisions:
         if not number or not (secret := self._kube.get(self._get_ref(number))):
             return ABSENT
         content = self._decode(secret)
-        chart, version, app_version = (
-            str(get_value(content, f"chart.metadata.{key}") or "") for key in ("name", "version", "appVersion")
-        )
+        chart = str(get_value(content, "chart.metadata.name") or "")
+        version = str(get_value(content, "chart.metadata.version") or "")
+        app_version = str(get_value(content, "chart.metadata.appVersion") or "")
         summary = _summarize(secret["metadata"])
         is_unready = summary.is_unready and summary.status in ("failed", "deployed")
         return Revision(

@@ -28,9 +28,8 @@ def find_goals(sites: Mapping[str, Site]) -> dict[str, Revision]:
         is_part = last.started == newest.last.started or (
             newest.last.action == "rollback" and last.started == get_last_deploy(newest)
         )
-        if is_part and (
-            site.is_changed if last.action == "deploy" else last.action == "rollback" and not last.is_finished
-        ):
+        is_unfinished_rollback = last.action == "rollback" and not last.is_finished
+        if is_part and (is_unfinished_rollback or (last.action == "deploy" and site.is_changed)):
             number = site.find_goal()
             goals[name] = site.revisions.read(number)
             if goals[name].number != number:

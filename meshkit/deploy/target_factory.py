@@ -63,8 +63,9 @@ class TargetFactory:
             target = plain
         if release.placeholders and target.is_outdated:
             target = target.warn(*release_values.describe_placeholders(written))
-        for check in release.checks if target.is_previewed else ():
-            release_checks.find_port(check, target.objects, site.cluster.name)
+        if target.is_previewed:
+            for check in release.checks:
+                release_checks.find_port(check, target.objects, site.cluster.name)
         return target
 
     def _try_without_integers(

@@ -233,6 +233,7 @@ class Waves:
             names = rollbacks.after_failure(run, self.deployer, self.traffic, self.plan.release.rollout.parallel)
             error.add_note(f"rolled back {', '.join(names)}" if names else "no cluster was changed")
         except MeshkitError as failure:
-            for each in failure.errors if isinstance(failure, CombinedError) else [failure]:
+            failures = failure.errors if isinstance(failure, CombinedError) else [failure]
+            for each in failures:
                 error.add_note(f"the rollback failed too: {each.message}")
             error.add_note(f"to finish the rollback, run: {command}")

@@ -105,7 +105,8 @@ def _find_refusal(context: Context, settings: ProxySettings, found: Manifest | N
 
 def _is_replaced(old: Manifest, new: Manifest) -> bool:
     """Return whether a new pod template starts a rollout. ``find_difference`` ignores a removed limit."""
-    before, after = ([each.get("resources") for each in template["spec"]["containers"]] for template in (old, new))
+    before = [each.get("resources") for each in old["spec"]["containers"]]
+    after = [each.get("resources") for each in new["spec"]["containers"]]
     return before != after or bool(find_difference(new, old))
 
 

@@ -43,8 +43,10 @@ class Counts:
 
     def get_quantile_s(self, share: float) -> float | None:
         """Return the time within which a share of the requests ended, or None without requests."""
+        if not self.requests:
+            return None
         left = share * self.times_ms.total()
-        for time_ms, number in sorted(self.times_ms.items()) if self.requests else ():
+        for time_ms, number in sorted(self.times_ms.items()):
             left -= number
             if left <= 0:
                 return time_ms / 1e3

@@ -116,12 +116,11 @@ def _test(
     pods = {place: _find_proxy_address(context, place) for place in {place for place, _ in imports}}
     targets = {(place, PROXY): MESH_PORT for place in pods}
     # Only a connection to a TCP port reaches the application, so only such a probe must listen for a greeting.
-    ports = {
-        (at, each.name): min(part.ports, key=lambda port: port.protocol == "tcp")
-        for at, each in imports
-        for part in each.split()[:1]
-        if part.ports
-    }
+    ports = {}
+    for place, exposure in imports:
+        parts = exposure.split()
+        if parts and parts[0].ports:
+            ports[place, exposure.name] = min(parts[0].ports, key=lambda port: port.protocol == "tcp")
     targets |= {key: port.proxy_port for key, port in ports.items()}
     listening = {key for key, port in ports.items() if port.protocol == "tcp"}
     probes = tuple(

@@ -27,9 +27,10 @@ def assign_to_members(known: Sequence[Exposure], new: Exposure) -> Exposure:
     kept = {(each.member, port.port): port.proxy_port for each in before for port in each.ports}
     hint = f"each of the {len(new.members)} members needs {len(new.ports)} of them; select fewer ports with --port"
     free = _list_free(known, len(new.members) * len(new.ports) - len(kept), hint)
-    members = (
-        Member(name, tuple(kept.get((name, port.port)) or next(free) for port in new.ports)) for name in new.hostnames
-    )
+    members = []
+    for name in new.hostnames:
+        proxy_ports = tuple(kept.get((name, port.port)) or next(free) for port in new.ports)
+        members.append(Member(name, proxy_ports))
     return replace(new, members=tuple(members))
 
 

@@ -101,9 +101,8 @@ class Steering:
         label = self._label(self._exposed[0])
         for name in weights.keys() - known:
             raise UsageError(f"{name} doesn't serve {label}", hint=f"use these datacenters: {', '.join(known)}")
-        if weights and not (
-            any(weights.values()) and all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())
-        ):
+        are_in_range = all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())
+        if weights and not (are_in_range and any(weights.values())):
             raise UsageError(
                 f"expected weights from 0 to {MAX_WEIGHT}, and one above 0", f"use weights such as {known[0]}=90"
             )

@@ -50,11 +50,12 @@ class Rules:
         drained = {name: [dc for dc in names if dc in known.get(name, ())] for name, names in self.drained.items()}
 
         def limit(parts: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
-            return {
-                name: kept
-                for name in parts
-                if (kept := {dc: n for dc, n in parts[name].items() if dc in known.get(name, ())})
-            }
+            limited = {}
+            for name, numbers in parts.items():
+                kept = {dc: number for dc, number in numbers.items() if dc in known.get(name, ())}
+                if kept:
+                    limited[name] = kept
+            return limited
 
         return Rules(self.version, {k: v for k, v in drained.items() if v}, limit(self.weights), limit(self.shares))
 

@@ -60,15 +60,16 @@ def verify(context: Context, exposed: Sequence[Exposure], *, all_members: bool =
     context.observe(Started(TASK, expected_s=3))
 
     def call(dc: Datacenter) -> list[Answer]:
-        found = [
-            _call(context, place, part, port, may_refuse=bool(part.member) and not all_members)
-            for each in exposed
-            for place in each.callers
-            if place.datacenter == dc.name
-            for part in (each.split() if all_members else _choose_parts(context, place, each))
-            for port in part.ports
-        ]
-        return list(filter(None, found))
+        found = []
+        for exposure in exposed:
+            for place in exposure.callers:
+                if place.datacenter != dc.name:
+                    continue
+                parts = exposure.split() if all_members else _choose_parts(context, place, exposure)
+                for part in parts:
+                    may_refuse = bool(part.member) and not all_members
+                    found += [_call(context, place, part, port, may_refuse=may_refuse) for port in part.ports]
+        return [answer for answer in found if answer]
 
     answers = tuple(answer for found in context.each(call).values() for answer in found)
     answered = ", ".join(sorted({each.caller for each in answers}))

@@ -14,4 +14,5 @@ PLAIN_CHECKS: tuple[Check[Observation], ...] = (clusters.REACHABLE, *schedules.C
 
 def select_checks(observation: Observation) -> list[Check[Observation]]:
     """Return the checks whose subjects exist."""
-    return [each for each in (CHECKS if observation.federation else PLAIN_CHECKS) if each.applies(observation)]
+    checks = CHECKS if observation.federation else PLAIN_CHECKS
+    return [each for each in checks if each.applies(observation)]

@@ -91,4 +91,6 @@ def _describe_scope(observation: Observation) -> str:
 
 
 def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{format(number, ',') if number else 'no'} {noun}s"
+    if not number:
+        return f"no {noun}s"
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"

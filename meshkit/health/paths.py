@@ -115,7 +115,12 @@ class AgentResults:
             tolerated = {Series(source, *each) for each in document.get("tolerated", ())}
             for row in document["rows"]:
                 values = dict(zip(document["columns"], row, strict=True))
-                series = Series(source, *(str(values.pop(name)) for name in ("to", "service", "probe")))
+                series = Series(
+                    source=source,
+                    destination=str(values.pop("to")),
+                    service=str(values.pop("service")),
+                    probe=str(values.pop("probe")),
+                )
                 values |= {name: values[name] + behind_s for name in ("at", "since") if values[name]}
                 if series in tolerated:  # an expectation decides how many failures are too many
                     values |= {"failed": 0, "failing": 0}

@@ -18,7 +18,8 @@ def _find_incomplete(observation: Observation) -> Iterator[Violation]:
         faulty = [each for each in statuses if not each.healthy]
         if faulty and all(each.state != RUNNING for each in statuses):
             first, *others = sorted(faulty, key=lambda each: each.state == "behind")
-            more = f"; not up to date in {len(others)} other cluster{'s' if others[1:] else ''}" if others else ""
+            noun = "cluster" if len(others) == 1 else "clusters"
+            more = f"; not up to date in {len(others)} other {noun}" if others else ""
             yield Violation(
                 first.cluster,
                 f"{first.state} in {first.cluster}: {first.detail}{more}",

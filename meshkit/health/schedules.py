@@ -108,7 +108,8 @@ def _add_hint(observation: Observation, violations: list[Violation], command: st
     for each in violations:
         hint = f"show the recent results: meshkit probe {words}"
         if each.destination and observation.federation:
-            source, destination = (f"{name}/{probe_service(name)}" for name in (each.datacenter, each.destination))
+            source = f"{each.datacenter}/{probe_service(each.datacenter)}"
+            destination = f"{each.destination}/{probe_service(each.destination)}"
             hint = f"find the broken hop: meshkit trace {source} {destination}"
         yield replace(each, hint=hint)
 

@@ -83,7 +83,9 @@ def _read_json(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path) ->
 
 def _names_in_index(index: Any) -> Iterator[str]:
     entries = index.get("manifests") if isinstance(index, dict) else None
-    for entry in entries if isinstance(entries, list) else ():
+    if not isinstance(entries, list):
+        return
+    for entry in entries:
         annotations = (entry.get("annotations") or {}) if isinstance(entry, dict) else {}
         name = next((annotations[key] for key in NAMES if annotations.get(key)), "")
         if name:
@@ -92,6 +94,9 @@ def _names_in_index(index: Any) -> Iterator[str]:
 
 def _names_in_manifest(manifest: Any) -> Iterator[str]:
     """Yield the image names in manifest.json. Like containerd, add missing registries and tags."""
-    for entry in manifest if isinstance(manifest, list) else ():
-        for tag in (entry.get("RepoTags") or ()) if isinstance(entry, dict) else ():
-            yield full_name(str(tag))
+    if not isinstance(manifest, list):
+        return
+    for entry in manifest:
+        if isinstance(entry, dict):
+            for tag in entry.get("RepoTags") or ():
+                yield full_name(str(tag))

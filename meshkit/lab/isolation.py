@@ -45,9 +45,10 @@ def make_folders() -> None:
 def remove_folders() -> None:
     """Remove the folders that ``make_folders`` created. Keep folders that contain files of other programs."""
     record = _created_folders()
-    for folder in record.read_text().splitlines() if record.exists() else ():
-        with suppress(OSError):
-            Path(folder).rmdir()
+    if record.exists():
+        for folder in record.read_text().splitlines():
+            with suppress(OSError):
+                Path(folder).rmdir()
     record.unlink(missing_ok=True)
 
 

@@ -31,8 +31,9 @@ def ensure(cluster: Cluster) -> Path:
     if folder.exists():
         return folder
     partial = folder.with_name("pki.partial")
-    for old in partial.glob("*") if partial.exists() else ():
-        old.unlink()
+    if partial.exists():
+        for old in partial.glob("*"):
+            old.unlink()
     partial.mkdir(parents=True, exist_ok=True)
     partial.chmod(0o700)
     _write_certificates(cluster, partial)

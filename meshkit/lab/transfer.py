@@ -41,7 +41,8 @@ class Transfer:
             try:
                 self._request()
             except (OSError, HTTPException) as error:
-                self.answered |= type(error) is not URLError  # a URLError itself means that there was no connection
+                if type(error) is not URLError:  # a URLError itself means that there was no connection
+                    self.answered = True
                 failures = 0 if self.position > furthest else failures + 1
                 furthest = max(furthest, self.position)
                 if not self.answered or self.cancelled or failures == ATTEMPTS:

@@ -27,6 +27,6 @@ def is_skewed(difference_s: float) -> bool:
 
 def find_skew(offsets_s: Mapping[str, float]) -> Skew | None:
     """Return the largest difference if it is too large. The offsets are by cluster, and from any one clock."""
-    names = sorted(offsets_s, key=offsets_s.__getitem__)
+    names = sorted(offsets_s, key=lambda name: offsets_s[name])
     seconds = offsets_s[names[-1]] - offsets_s[names[0]] if names else 0.0
     return Skew(names[0], names[-1], seconds) if is_skewed(seconds) else None

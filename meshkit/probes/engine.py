@@ -127,7 +127,7 @@ class Engine:
         late_s = now - due
         dropped = self._resources.loop.in_flight >= self._limit or (late_s > LATE_LIMIT_S and not is_last)
         if missed or dropped:
-            self._skip(probe, missed + dropped)
+            self._skip(probe, missed + 1 if dropped else missed)
         if not dropped:
             sample = Sample(late_s=late_s, timeout_s=probe.timeout_s)
             steps = probe.target.observe(self._resources, sample)

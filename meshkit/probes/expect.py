@@ -124,7 +124,10 @@ def imply_reachable(summary: Summary) -> Verdict:
 def check_answers(sample: Sample, texts: Iterable[str]) -> None:
     """Mark a successful DNS probe as failed if its answer lacks a record that the expectations name."""
     parts = (part.strip() for text in texts for part in text.split(","))
-    wanted = [record for part in parts if (match := _RESOLVES.fullmatch(part)) for record in match["answers"].split()]
+    wanted: list[str] = []
+    for part in parts:
+        if match := _RESOLVES.fullmatch(part):
+            wanted += match["answers"].split()
     answers = sample.answers or ()
     if wanted and not dns_records.normalize(wanted) <= dns_records.normalize(answers):
         sample.reason = WRONG_RECORDS

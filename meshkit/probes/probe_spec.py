@@ -52,6 +52,10 @@ class ProbeSpec:
     by: str = ""
     """``node`` or ``zone`` if the entry runs from every node, with results for each node or zone."""
 
+    def is_for_nodes(self, cluster: str) -> bool:
+        """Return whether the entry runs from the nodes of a cluster."""
+        return bool(self.by) and (not self.sources or cluster in self.sources)
+
     def get_series(self, source: str) -> Series:
         """Return the series of an entry whose kind is a mechanism."""
         return Series(

@@ -22,14 +22,13 @@ def describe_expected(wanted: Iterable[ProbeSpec]) -> Iterator[str]:
 
 def describe_found(summaries: Iterable[Summary], *, may_repeat: bool = True) -> list[str]:
     """Return a note for each target that has sent the greeting of such a server."""
-    found = {
-        (summary.series.target.rstrip("/"), protocol)
-        for summary in summaries
-        if summary.answers
-        for protocol in catalog.RISKS
-        if summary.answers[0] == GREETINGS[protocol]
-    }
-    return [(_warn if may_repeat else _explain_stop)(name, protocol) for name, protocol in sorted(found)]
+    found = set()
+    for summary in summaries:
+        for protocol in catalog.RISKS:
+            if summary.answers and summary.answers[0] == GREETINGS[protocol]:
+                found.add((summary.series.target.rstrip("/"), protocol))
+    describe = _warn if may_repeat else _explain_stop
+    return [describe(name, protocol) for name, protocol in sorted(found)]
 
 
 def _warn(name: str, protocol: str) -> str:

@@ -51,5 +51,13 @@ def evaluate(summaries: Iterable[Summary], unhealthy: Collection[str]) -> tuple[
 def create_status(target: Target, votes: Mapping[str, bool]) -> TargetStatus:
     """Return the status of a target, given whether each source reaches it."""
     down = tuple(sorted(source for source, is_up in votes.items() if not is_up))
-    state: TargetState = "path down" if len(down) < len(votes) else "target down" if len(votes) > 1 else "unknown"
-    return TargetStatus(*target, state if down else "up", down)
+    state: TargetState
+    if not down:
+        state = "up"
+    elif len(down) < len(votes):
+        state = "path down"
+    elif len(votes) > 1:
+        state = "target down"
+    else:
+        state = "unknown"
+    return TargetStatus(*target, state, down)

@@ -102,7 +102,7 @@ class Plan:
             result,
             region=spec.region,
             account=spec.account,
-            nodes=tuple(f"{pool.nodes} {pool.size}{' spot' * pool.spot}" for pool in record.pools.values()),
+            nodes=tuple(f"{pool.nodes} {pool.size}{' spot' if pool.spot else ''}" for pool in record.pools.values()),
             usd_per_hour=cost,
             unpriced_sizes=unpriced,
             outbound_addresses=tuple(record.access.outbound) if record.access else (),

@@ -96,7 +96,11 @@ def _check_forms(spec: ClusterSpec) -> Iterator[Problem]:
     forms = CLOUDS[spec.cloud].forms
     values = spec.model_dump(by_alias=True) | {"tags": [f"{name}={value}" for name, value in spec.tags.items()]}
     for key, form in {**forms, "gpuSize": forms["size"]}.items():
-        for value in values[key] if isinstance(values[key], list) else filter(None, [values[key]]):
+        given = values[key]
+        if not given:
+            continue
+        listed = given if isinstance(given, list) else [given]
+        for value in listed:
             if not re.fullmatch(form.pattern.replace("REGION", re.escape(spec.region)), value):
                 text = f"expected {form.expected.replace('REGION', spec.region)}, not {format_value(value)}"
                 yield Problem((key,), text, f"use a value that {spec.cloud} accepts")

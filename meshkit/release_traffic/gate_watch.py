@@ -98,10 +98,12 @@ class GateWatch:
 
     def _evaluate(self, exposure: Exposure, new: Sequence[Flow], old: Sequence[Flow], seconds: float) -> gates.Verdict:
         name = exposure.name
-        for port in exposure.ports if len(exposure.ports) > 1 else ():
-            counts = (_count(new, name, port.port), _count(old, name, port.port))
-            if failure := gates.evaluate_port(self._gate, *counts, port):
-                return failure
+        if len(exposure.ports) > 1:
+            for port in exposure.ports:
+                new_counts = _count(new, name, port.port)
+                old_counts = _count(old, name, port.port)
+                if failure := gates.evaluate_port(self._gate, new_counts, old_counts, port):
+                    return failure
         unit = gates.get_unit(exposure.ports)
         verdict = gates.evaluate(self._gate, new=_count(new, name), old=_count(old, name), seconds=seconds, unit=unit)
         return verdict._replace(text=verdict.text + blind_spots.describe_unchecked(exposure))

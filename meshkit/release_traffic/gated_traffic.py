@@ -69,9 +69,12 @@ class GatedTraffic(MeshTraffic):
             if name in self._own and (not plan.continued or name in plan.continued.extent.gated)
         )
         plan = replace(plan, extent=replace(plan.extent, federation=federation.name, gated=gated))
-        self.plan = (
-            plan if not gated else self._plan_switch(plan) if release.rollout.blue_green else self._plan_waves(plan)
-        )
+        if not gated:
+            self.plan = plan
+        elif release.rollout.blue_green:
+            self.plan = self._plan_switch(plan)
+        else:
+            self.plan = self._plan_waves(plan)
 
     def get_routes(self) -> Routes:
         """Return the routes of the new release."""
@@ -111,12 +114,11 @@ class GatedTraffic(MeshTraffic):
             self._open_valves(self._wanted).wait_until_ready(self._targets, needs_pods=False)
         self._valves = self._open_valves(gated)
         if gated and not self.plan.extent.standby:
-            self._valves.limit(
-                {
-                    name: 0 if each.site.is_unverified or not each.site.deployed else None
-                    for name, each in self._targets.items()
-                }
-            )
+            limits: dict[str, int | None] = {}
+            for name, target in self._targets.items():
+                is_unproven = target.site.is_unverified or not target.site.deployed
+                limits[name] = 0 if is_unproven else None
+            self._valves.limit(limits)
         proven = {name for each in gated for name in self._own[each].datacenters} & {
             dc.name for dc in self._valves.context.clusters
         }
@@ -187,7 +189,9 @@ class GatedTraffic(MeshTraffic):
             run.session.observe(Note("passes without a gate, because it is drained or has the weight 0", name))
         self._valves.wait_until_ready(names)
         steps = self._strategy.steps if names else []
-        for percent in steps if len(exposed[0].sources) > 1 else [100][: len(steps)]:
+        if steps and len(exposed[0].sources) <= 1:
+            steps = [100]  # no other cluster can take the remaining requests
+        for percent in steps:
             run.report(wave, f"traffic {percent}%")
             self._watch.run_step(names, percent, partial(self._valves.limit, dict.fromkeys(names, percent)))
 
@@ -224,12 +228,11 @@ class GatedTraffic(MeshTraffic):
         """Put the drained and the new clusters into one wave. The others keep the old release."""
         drained = self._valves.rules.drained
         service = exposures.get_label(self._link.context.federation, self._own[plan.extent.gated[0]])
-        blue = [
-            name
-            for name, each in plan.targets.items()
-            if each.site.deployed
-            and not all(self._datacenters[name] in drained.get(one, ()) for one in plan.extent.gated)
-        ]
+
+        def is_drained(name: str) -> bool:
+            return all(self._datacenters[name] in drained.get(exposure, ()) for exposure in plan.extent.gated)
+
+        blue = [name for name, each in plan.targets.items() if each.site.deployed and not is_drained(name)]
         if plan.continued and plan.continued.extent.standby:
             blue = [name for name in plan.targets if name in plan.continued.extent.standby]
         elif blue and not any(plan.targets[name].needs_work for name in blue):

@@ -78,10 +78,9 @@ def narrow(exposure: Exposure, objects: Mapping[str, Sequence[Manifest]]) -> Exp
         for name in gone
         if exposure.hostname in rendered_objects.get_services(objects[name])
     ]
+    has_unknown_routes = bool(set(exposure.datacenters) - routes.keys())
     used = [
-        port
-        for port in exposure.ports
-        if {*exposure.datacenters} - routes.keys() or any(str(port.port) in each for each in routes.values())
+        port for port in exposure.ports if has_unknown_routes or any(str(port.port) in each for each in routes.values())
     ]
     return replace(exposures.without(exposure, gone, direct), ports=tuple(used))
 

@@ -135,7 +135,9 @@ class Valves:
         found = []
         for each in self._exposed:
             ports = [proxy_status.get_states(replace(each, ports=(port,)), statuses) for port in each.ports]
-            found += [(name, max((port[name] for port in ports), key=READY.__eq__)) for name in each.datacenters]
+            for name in each.datacenters:
+                states = [port[name] for port in ports]
+                found.append((name, READY if READY in states else states[0]))
         return found
 
     def _change(self, percents: Mapping[str, int | None], drains: Mapping[str, bool]) -> Rules:

@@ -150,7 +150,9 @@ def _endpoint(address: bytes, port: int, result: Result) -> str:
 def _both(client: SideTotals | TcpStream, server: SideTotals | TcpStream, field: str) -> str:
     """Return a metric of the client and the server, such as ``2/0``, or a dash if both are 0 or unknown."""
     numbers = getattr(client, field), getattr(server, field)
-    return "/".join(NOTHING if n is None else f"{n}" for n in numbers) if any(numbers) else NOTHING
+    if not any(numbers):
+        return NOTHING
+    return "/".join(NOTHING if number is None else str(number) for number in numbers)
 
 
 def _size(number: float) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
 
 from meshkit.model.federation import CheckResult
@@ -40,12 +40,14 @@ def as_junit(results: Sequence[CheckResult]) -> str:
 
 
 def _case(result: CheckResult) -> Case:
-    names = result.category, result.category, result.check
+    case = Case(suite=result.category, class_name=result.category, name=result.check)
     if result.verdict == "fail":
-        return Case(*names, "failure", result.detail, result.hint)
+        return replace(case, outcome="failure", message=result.detail, text=result.hint)
     if result.verdict == "skip":
-        return Case(*names, "skipped", result.detail)
-    return Case(*names, text=f"{result.detail}; hint: {result.hint}" if result.verdict == "warn" else "")
+        return replace(case, outcome="skipped", message=result.detail)
+    if result.verdict == "warn":
+        return replace(case, text=f"{result.detail}; hint: {result.hint}")
+    return case
 
 
 def _summarize(results: Sequence[CheckResult]) -> Iterator[str]:

@@ -22,8 +22,12 @@ def as_text(
     """Return the deletions, a table of the clusters, the changes to existing clusters, other changes, and the cost."""
     rows = [
         (
-            *(it.datacenter, it.action, it.cloud),
-            *(text or NOTHING for text in (it.region, it.account, ", ".join(it.nodes))),
+            it.datacenter,
+            it.action,
+            it.cloud,
+            it.region or NOTHING,
+            it.account or NOTHING,
+            ", ".join(it.nodes) or NOTHING,
             f"{it.usd_per_hour:.2f}{'+' if it.unpriced_sizes else ''}",
         )
         for it in clusters

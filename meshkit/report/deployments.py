@@ -61,12 +61,13 @@ def format_plan(rollout: Rollout, *, limit: int | None = None) -> str:
 
 def format_result(rollout: Rollout) -> str:
     """Return one line about a finished operation."""
-    parts = [
-        f"{text} {_join(names)}"
-        for action, text in RESULTS.items()
-        if (names := [each.cluster for each in rollout.clusters if each.action == action])
-    ]
-    return f"{rollout.name}: {'; '.join(parts) or ('moved the traffic' if rollout.traffic else 'nothing to change')}"
+    parts = []
+    for action, text in RESULTS.items():
+        if names := [each.cluster for each in rollout.clusters if each.action == action]:
+            parts.append(f"{text} {_join(names)}")
+    if not parts:
+        parts.append("moved the traffic" if rollout.traffic else "nothing to change")
+    return f"{rollout.name}: {'; '.join(parts)}"
 
 
 def format_status(found: Sequence[ReleaseStatus]) -> str:

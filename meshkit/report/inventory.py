@@ -53,13 +53,19 @@ def _membership(each: Candidate) -> Mapping[str, Any] | None:
 
 def _row(each: Candidate) -> tuple[str, ...]:
     known = get_platform(each.platform)
+    membership = NOTHING
+    refusal = "no"
+    if each.federation:
+        role = " (primary)" if each.primary else ""
+        membership = f"{each.federation}/{each.datacenter}{role}"
+        refusal = "member"
     return (
         each.context,
         known.title if known else NOTHING,
         each.region or NOTHING,
         each.version or NOTHING,
         str(each.nodes) if each.version else NOTHING,
-        f"{each.federation}/{each.datacenter}{' (primary)' if each.primary else ''}" if each.federation else NOTHING,
-        "yes" if each.can_join else "member" if each.federation else "no",
+        membership,
+        "yes" if each.can_join else refusal,
         ",".join(f"{name}={value}" for name, value in sorted(each.shown.items())) or NOTHING,
     )

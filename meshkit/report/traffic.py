@@ -88,15 +88,18 @@ def flow_as_json(flow: Flow) -> dict[str, Any]:
 
 def format_rate(rate: float | None, *, is_tcp: bool = False) -> str:
     """Return requests or connections per second, such as ``12.5 req/s``."""
-    return NOTHING if rate is None else f"{_format_number(rate)} {'conn' if is_tcp else 'req'}/s"
+    unit = "conn" if is_tcp else "req"
+    return NOTHING if rate is None else f"{_format_number(rate)} {unit}/s"
 
 
 def format_throughput(rate: float | None) -> str:
     """Return bytes per second, such as ``1.5 MiB/s``."""
     if rate is None:
         return NOTHING
-    power = sum(rate >= 1024**each for each in (1, 2, 3))
-    return f"{_format_number(rate / 1024**power)} {('B', 'KiB', 'MiB', 'GiB')[power]}/s"
+    for unit, size in (("GiB", 1024**3), ("MiB", 1024**2), ("KiB", 1024)):
+        if rate >= size:
+            return f"{_format_number(rate / size)} {unit}/s"
+    return f"{_format_number(rate)} B/s"
 
 
 def _format_number(value: float) -> str:

@@ -36,7 +36,8 @@ class Pool:
     def __exit__(self, _kind: object, raised: BaseException | None, _traceback: object) -> None:
         self._executor.shutdown()
         errors = [error for each in self._futures if (error := each.exception()) and error is not raised]
-        for error in errors if raised else errors[1:]:
+        unraised = errors if raised else errors[1:]
+        for error in unraised:
             report_unraised(error)
         if errors and not raised:
             raise errors[0]

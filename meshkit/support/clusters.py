@@ -179,13 +179,15 @@ def select_fields(value: Any) -> Any:
         return [select_fields(each) for each in value]
     if not isinstance(value, dict):
         return value
-    return {
-        key: {name: f"{len(str(data))} characters of base64" for name, data in (each or {}).items()}
-        if key == "binaryData"
-        else select_fields(each)
-        for key, each in value.items()
-        if key not in OMITTED_FIELDS
-    }
+    selected = {}
+    for key, each in value.items():
+        if key in OMITTED_FIELDS:
+            continue
+        if key == "binaryData":
+            selected[key] = {name: f"{len(str(data))} characters of base64" for name, data in (each or {}).items()}
+        else:
+            selected[key] = select_fields(each)
+    return selected
 
 
 def describe_secrets(found: Sequence[Manifest]) -> Iterator[str]:

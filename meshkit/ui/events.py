@@ -67,8 +67,12 @@ def parse_revision(cluster: str, secret: Manifest) -> Event:
     at = datetime.fromisoformat(secret["creationTimestamp"]).timestamp()
     labels = secret["labels"]
     failed = labels["status"] == "failed"
-    pending = labels["status"].startswith("pending")
-    verb = "failed to change" if failed else "started to change" if pending else "changed"
+    if failed:
+        verb = "failed to change"
+    elif labels["status"].startswith("pending"):
+        verb = "started to change"
+    else:
+        verb = "changed"
     text = f"Helm {verb} {labels['name']} to revision {labels['version']}"
     return Event(
         sign="✘" if failed else "+",
@@ -111,7 +115,9 @@ def _find_outages(seen: Overview) -> Iterator[Event]:
 def _find_target_outages(seen: Overview) -> Iterator[Event]:
     """Yield the outages of the probes that the user has named."""
     for source, cluster in seen.clusters.items():
-        for series, last in cluster.results.value.others.items() if cluster.results.value else ():
+        if not cluster.results.value:
+            continue
+        for series, last in cluster.results.value.others.items():
             is_down = last.failing >= MIN_FAILURES
             outages = [(last.since, 0.0, last.reason)] if is_down else []
             history = (cluster.targets.value or {}).get(series)

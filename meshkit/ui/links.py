@@ -73,8 +73,11 @@ def has_errors(flow: Flow) -> bool:
 
 def find_flows(clusters: Mapping[str, Cluster], now: float) -> tuple[Flow, ...]:
     """Return the flows that are not outdated."""
-    current = (each.traffic.value for each in clusters.values() if not each.traffic.is_outdated(now))
-    return complete_flows(flow for each in current if each for flow in each.flows if flow.destination in clusters)
+    flows = []
+    for cluster in clusters.values():
+        if not cluster.traffic.is_outdated(now) and cluster.traffic.value:
+            flows += [flow for flow in cluster.traffic.value.flows if flow.destination in clusters]
+    return complete_flows(flows)
 
 
 def mark_broken(flows: Sequence[Flow], exposed: ExposureSummary | None) -> tuple[Flow, ...]:
@@ -86,15 +89,14 @@ def mark_broken(flows: Sequence[Flow], exposed: ExposureSummary | None) -> tuple
 def find_services(clusters: Mapping[str, Cluster], flows: Sequence[Flow], now: float) -> dict[str, dict[str, str]]:
     """Return the states of each cluster's services. If a cluster can't be read, use the reports of its callers."""
     reported = {(flow.destination, flow.service): flow.state for flow in flows}
-    return {
-        name: {
-            service: reported.get((name, service), UNKNOWN)
-            if state == UNKNOWN or each.traffic.is_outdated(now)
-            else state
-            for service, state in (each.traffic.value.services.items() if each.traffic.value else ())
-        }
-        for name, each in clusters.items()
-    }
+    found: dict[str, dict[str, str]] = {name: {} for name in clusters}
+    for name, cluster in clusters.items():
+        if not cluster.traffic.value:
+            continue
+        for service, state in cluster.traffic.value.services.items():
+            is_unknown = state == UNKNOWN or cluster.traffic.is_outdated(now)
+            found[name][service] = reported.get((name, service), UNKNOWN) if is_unknown else state
+    return found
 
 
 def create_links(

@@ -111,16 +111,17 @@ def create_overview(world: World, previous: Overview | None = None) -> Overview:
 
 def as_json(overview: Overview) -> dict[str, Any]:
     """Return the overview as data, with RFC 3339 times in UTC. Unknown values are null."""
+    clusters = []
+    for found in status.as_json(overview.state)["datacenters"]:
+        seen_at = overview.clusters[found["name"]].state.at
+        clusters.append(found | {"seen_at": format_time(seen_at) if seen_at else None})
     return {
         "federation": overview.federation,
         "healthy": overview.healthy and overview.is_complete,
         "seen_at": format_time(overview.now),
         "examined": overview.state.examined,
         "problems": [status.problem_as_json(problem) for problem in overview.problems],
-        "clusters": [
-            found | {"seen_at": format_time(at) if (at := overview.clusters[found["name"]].state.at) else None}
-            for found in status.as_json(overview.state)["datacenters"]
-        ],
+        "clusters": clusters,
         "paths": [
             {
                 "from": path.source,
@@ -144,7 +145,9 @@ def as_json(overview: Overview) -> dict[str, Any]:
 def _find_paths(clusters: Mapping[str, Cluster], now: float) -> Iterator[Path]:
     """Yield all paths. Outdated paths get the state ``unknown`` and keep their last latency."""
     for cluster in clusters.values():
-        for path in cluster.results.value.paths.values() if cluster.results.value else ():
+        if not cluster.results.value:
+            continue
+        for path in cluster.results.value.paths.values():
             if path.destination in clusters:
                 yield replace(path, state="unknown") if cluster.results.is_outdated(now) else path
 

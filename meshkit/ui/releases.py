@@ -34,9 +34,10 @@ class Release:
 def find_releases(clusters: Mapping[str, Cluster], now: float) -> tuple[Release, ...]:
     """Return all releases, running rollouts and problems first. Outdated data keeps only its version."""
     outdated = {name for name, cluster in clusters.items() if cluster.releases.is_outdated(now)}
+    sightings = {name: cluster.releases.value or () for name, cluster in clusters.items()}
     statuses = [
         replace(each, state=UNKNOWN, detail="no current data") if each.cluster in outdated else each
-        for each in release_status.summarize({name: c.releases.value or () for name, c in clusters.items()})
+        for each in release_status.summarize(sightings)
     ]
     found = [Release(title, tuple(group)) for title, group in groupby(statuses, lambda s: f"{s.namespace}/{s.name}")]
     return tuple(sorted(found, key=lambda release: (not release.is_running, not release.faulty)))

@@ -61,5 +61,6 @@ def _remember_secrets(value: Any) -> None:
         named = [*value.items(), (str(value.get("name")), value.get("value"))]
         messages.remember(*(item for name, item in named if SECRET_NAME.search(name)))
         value = list(value.values())
-    for item in value if isinstance(value, list) else ():
-        _remember_secrets(item)
+    if isinstance(value, list):
+        for item in value:
+            _remember_secrets(item)

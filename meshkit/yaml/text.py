@@ -20,9 +20,14 @@ class _Dumper(yaml.SafeDumper):
 
 
 def _represent_text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
-    style = "|" if "\n" in text else None if isinstance(scalars.resolve(text), str) else "'"
     if any(character in text for character in "\x85\u2028\u2029"):  # YAML 1.1 treats these as line breaks
         style = '"'
+    elif "\n" in text:
+        style = "|"
+    elif isinstance(scalars.resolve(text), str):
+        style = None
+    else:
+        style = "'"
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 

@@ -64,7 +64,8 @@ class Capture:
     def result(self) -> Result:
         """Return the result of the capture up to now."""
         with self._lock:
-            losses = Losses(*map(sum, zip(*(tap.losses for tap in self._taps), strict=True)))
+            by_tap = [tap.losses for tap in self._taps]
+            losses = Losses(kernel=sum(each.kernel for each in by_tap), buffer=sum(each.buffer for each in by_tap))
             return self.session.result(losses, [error.message for error in self.failures], self.place.names)
 
     def _start(self) -> list[Tap]:

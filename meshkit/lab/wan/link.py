@@ -67,10 +67,11 @@ def parse_delay(text: str, option: str = "--delay") -> float:
 def parse_loss(text: str) -> float:
     """Return a loss such as ``0.1%`` or ``0.001`` as a fraction, or raise UsageError."""
     match = re.fullmatch(r"(\d+(?:\.\d+)?)(%?)", text.strip())
-    fraction = float(match[1]) / (100 if match[2] else 1) if match else -1.0
-    if not 0 <= fraction <= 1:
-        raise UsageError(f"invalid packet loss: {text!r}", hint="use a percentage or a fraction: 0.1% or 0.001")
-    return fraction
+    if match:
+        fraction = float(match[1]) / 100 if match[2] else float(match[1])
+        if fraction <= 1:
+            return fraction
+    raise UsageError(f"invalid packet loss: {text!r}", hint="use a percentage or a fraction: 0.1% or 0.001")
 
 
 def parse_rate(text: str) -> float:

@@ -269,13 +269,13 @@ def create_report(  # noqa: PLR0913 - the parts of a report
 ) -> ProbeReport:
     """Return a report that compares each series with its expected results, and all agents' results with each other."""
     summaries = merge_summaries(windows)
-    verdicts = [
-        verdict
-        for series, texts in expected.items()
-        if series.source not in missing
-        for text in texts
-        for verdict in expect.evaluate(summaries.get(series, Summary(series, began, 0.0)), expect.parse(text))
-    ]
+    verdicts: list[expect.Verdict] = []
+    for series, texts in expected.items():
+        if series.source in missing:
+            continue
+        summary = summaries.get(series, Summary(series, began, 0.0))
+        for text in texts:
+            verdicts += expect.evaluate(summary, expect.parse(text))
     unhealthy = target_status.find_unhealthy_agents(summaries.values())
     accuracy = local_limits.describe_accuracy({series.source for series in summaries})
     return ProbeReport(

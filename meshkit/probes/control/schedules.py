@@ -129,11 +129,7 @@ def create_release(
         for entry in wanted
         if entry.every_s >= CRON_JOB_FROM_S and by_entry[entry.name]
     ]
-    chosen = [
-        {key: value for key, value in asdict(entry).items() if value or key != "by"}  # older versions refuse the key
-        for entry in wanted
-        if by_entry[entry.name] or (entry.by and cluster.name in (entry.sources or (cluster.name,)))
-    ]
+    chosen = [_as_stored(entry) for entry in wanted if by_entry[entry.name] or entry.is_for_nodes(cluster.name)]
     raw = any(probe.target.mechanism == "path" for probe in probes)
     return ReleaseSpec(
         SCHEDULE_RELEASE,
@@ -142,14 +138,21 @@ def create_release(
     )
 
 
+def _as_stored(entry: ProbeSpec) -> dict[str, Any]:
+    stored = asdict(entry)
+    if not entry.by:
+        del stored["by"]  # older versions refuse the key
+    return stored
+
+
 def _create_job(entry: ProbeSpec, probes: Sequence[Probe]) -> dict[str, Any]:
     """Return the chart's values for a CronJob. Its pods reach other clusters through the agent's Service."""
-    there = [
-        replace(probe, target=EchoTarget(PROBE_RELEASE, probe.target.port), interval_s=JOB_INTERVAL_S)
-        if probe.series.probe == MESH and isinstance(probe.target, EchoTarget)
-        else replace(probe, interval_s=JOB_INTERVAL_S)
-        for probe in probes
-    ]
+    there = []
+    for probe in probes:
+        target = probe.target
+        if probe.series.probe == MESH and isinstance(target, EchoTarget):
+            target = EchoTarget(PROBE_RELEASE, target.port)
+        there.append(replace(probe, target=target, interval_s=JOB_INTERVAL_S))
     return {
         "name": entry.name,
         "schedule": create_cron_expression(entry.every_s, entry.name),

@@ -110,9 +110,10 @@ class Measurement:
         errors: Mapping[tuple[str, Node], MeshkitError],
     ) -> NodeResults:
         nodes = self.nodes[cluster]
-        return NodeResults(
-            cluster,
-            [replace(n, untested=SILENT, detail=e.text) if (e := errors.get((cluster, n))) else n for n in nodes],
-            [summary for node in nodes for summary in summaries.get((cluster, node), ())],
-            {template.series.destination: template.expect for template in self.templates[cluster]},
-        )
+        marked = []
+        for node in nodes:
+            error = errors.get((cluster, node))
+            marked.append(replace(node, untested=SILENT, detail=error.text) if error else node)
+        found = [summary for node in nodes for summary in summaries.get((cluster, node), ())]
+        expected = {template.series.destination: template.expect for template in self.templates[cluster]}
+        return NodeResults(cluster, marked, found, expected)

@@ -33,7 +33,7 @@ PERMISSIONS = (
 
 def list_entries(wanted: Sequence[ProbeSpec], cluster: str) -> list[ProbeSpec]:
     """Return the entries that run on the nodes of a cluster."""
-    return [spec for spec in wanted if spec.by and cluster in (spec.sources or (cluster,))]
+    return [spec for spec in wanted if spec.is_for_nodes(cluster)]
 
 
 def require_permissions(session: AnySession, wanted: Sequence[ProbeSpec]) -> None:

@@ -105,7 +105,11 @@ class _Target:
         of_nodes = [match for match in matches if not match.suspect.other and match.suspect.scope != CLUSTER]
         accused = {name for match in of_nodes for name in self._list_accused(match)}
         # A broken node also accounts for its remaining paths.
-        of_paths = [m for m in matches if m.suspect.other and not all(accused & {*path[:2]} for path in m.paths)]
+        of_paths = [
+            match
+            for match in matches
+            if match.suspect.other and any(accused.isdisjoint((path.source, path.peer)) for path in match.paths)
+        ]
         general = [match for match in matches if match.suspect.scope == CLUSTER]
         working = set(paths) - {path for match in matches for path in match.paths}
         healthy = len({name for path in working for name in path[:2] if name} - accused)

@@ -114,7 +114,8 @@ def _get_target(row: NodeRow) -> tuple[str, str]:
 
 
 def _list_targets(fault: Fault) -> set[tuple[str, str]]:
-    return {(fault.cluster, target) for target in ((PEERS,) if fault.peers else fault.targets)}
+    targets = (PEERS,) if fault.peers else fault.targets
+    return {(fault.cluster, target) for target in targets}
 
 
 def create_report(results: Sequence[NodeResults], by: str = NODE, conditions: Sequence[str] = ()) -> NodeReport:

@@ -51,7 +51,8 @@ class LoadBalancers:
         if provider.service_class:
             spec["loadBalancerClass"] = provider.service_class
         # A new schedule must not open a load balancer that an earlier one restricted.
-        if ranges := self.source_ranges or (kube.get(ref) or {}).get("spec", {}).get("loadBalancerSourceRanges"):
+        ranges = self.source_ranges or (kube.get(ref) or {}).get("spec", {}).get("loadBalancerSourceRanges")
+        if ranges:
             spec["loadBalancerSourceRanges"] = list(ranges)
         kube.apply({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
 

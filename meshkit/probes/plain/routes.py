@@ -128,11 +128,14 @@ def describe_policies(session: AnySession, names: Sequence[str]) -> list[str]:
         lambda cluster: session.kube[cluster.name].list("NetworkPolicy", cluster.namespace),
         map(session.get_cluster, names),
     )
-    return [
-        f"{name}: these NetworkPolicies apply to the probe agent, and may block it: {', '.join(general)}"
-        for name, policies in found.items()
-        if (general := [each["metadata"]["name"] for each in policies if not each["spec"].get("podSelector")])
-    ]
+    notes = []
+    for name, policies in found.items():
+        general = [each["metadata"]["name"] for each in policies if not each["spec"].get("podSelector")]
+        if general:
+            notes.append(
+                f"{name}: these NetworkPolicies apply to the probe agent, and may block it: {', '.join(general)}"
+            )
+    return notes
 
 
 def _list_targets(spec: ProbeSpec, names: Sequence[str], routes: Routes) -> list[tuple[Series, ProbeTarget]]:
@@ -143,7 +146,8 @@ def _list_targets(spec: ProbeSpec, names: Sequence[str], routes: Routes) -> list
 
 
 def _get_series(pair: Pair) -> Series:
-    return Series(*pair, f"{PROBE_RELEASE}-{pair[1]}", NETWORK)
+    source, destination = pair
+    return Series(source, destination, service=f"{PROBE_RELEASE}-{destination}", probe=NETWORK)
 
 
 def _create_target(pair: Pair, route: Route) -> ProbeTarget:

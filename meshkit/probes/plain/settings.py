@@ -69,14 +69,12 @@ def adapt_spec(spec: ProbeSpec, names: Sequence[str]) -> ProbeSpec:
 def list_pairs(wanted: Sequence[ProbeSpec], names: Sequence[str]) -> list[tuple[str, str]]:
     """Return the sources and destinations of the probes between these clusters."""
     known = set(names)
-    pairs = (
-        (source, destination)
-        for spec in wanted
-        if spec.kind == LAYER_PROBES
-        for source in spec.sources or names
-        for destination in spec.destinations or names
-        if source != destination and source in known and destination in known
-    )
+    pairs = []
+    for spec in wanted:
+        if spec.kind == LAYER_PROBES:
+            sources = [name for name in spec.sources or names if name in known]
+            destinations = [name for name in spec.destinations or names if name in known]
+            pairs += [(here, there) for here in sources for there in destinations if here != there]
     return list(dict.fromkeys(pairs))
 
 

@@ -117,7 +117,8 @@ def _check_kind(entry: Mapping[str, Any], where: Where, *, scheduled: bool) -> I
 
 
 def _check_datacenters(given: Any, where: Where, datacenters: Sequence[str], *, scheduled: bool) -> Iterator[Problem]:
-    for name in given if isinstance(given, list) else [given]:
+    names = given if isinstance(given, list) else [given]
+    for name in names:
         if not isinstance(name, str) or name in datacenters:
             continue
         if name == LOCAL and where[-1] == "from":

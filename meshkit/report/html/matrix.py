@@ -47,7 +47,8 @@ def describe(summary: Summary, *, refused: bool = False) -> str:
         return f"{name}: refused, as expected: {failures}"
     if summary.is_down:
         return f"{name}: broken: {failures}"
-    p50, p99 = (format_duration(summary.latency.quantile(q)) for q in (0.5, 0.99))
+    p50 = format_duration(summary.latency.quantile(0.5))
+    p99 = format_duration(summary.latency.quantile(0.99))
     return f"{name}: p50 {p50}, p99 {p99}, loss {format_share(summary.loss)}"
 
 

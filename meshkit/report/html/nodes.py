@@ -79,7 +79,9 @@ def _create_tables(report: NodeReport, cluster: str) -> Markup:
             _mark(marks[node.name], node.name),
             node.zone or NOTHING,
             *(_cell(rows.get(node.name, {}).get(target)) for target in of_nodes),
-            *(value or NOTHING for value in (node.pool, node.kernel, node.image)),
+            node.pool or NOTHING,
+            node.kernel or NOTHING,
+            node.image or NOTHING,
         )
         for node in nodes[:MAX_NODES]
     ]
@@ -93,8 +95,14 @@ def _create_tables(report: NodeReport, cluster: str) -> Markup:
 
 def _get_marks(report: NodeReport, cluster: str, *, is_probed: bool) -> dict[str, str]:
     """Return the sign of each node."""
-    usual = "✔" if is_probed else "~"
-    marks = {n.name: "?" if n.untested in LOST else "~" if n.untested else usual for n in report.nodes[cluster]}
+    marks = {}
+    for node in report.nodes[cluster]:
+        if node.untested in LOST:
+            marks[node.name] = "?"
+        elif is_probed and not node.untested:
+            marks[node.name] = "✔"
+        else:
+            marks[node.name] = "~"
     for fault in sorted(report.faults, key=lambda fault: _get_sign(report, fault) == "✘"):
         if fault.cluster == cluster:
             marks |= dict.fromkeys((*fault.nodes, *fault.peers), _get_sign(report, fault))

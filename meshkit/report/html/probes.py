@@ -22,7 +22,12 @@ def as_html(report: ProbeReport) -> str:
     """Return a probe report as an HTML page."""
     # Numbers instead of names, because two names could result in the same anchor.
     anchors = {pair: f"pair-{number}" for number, pair in enumerate(report.pairs, 1)}
-    mark = "✘" if not report.succeeded else "✔" if report.pairs else "?"
+    if not report.succeeded:
+        mark = "✘"
+    elif report.pairs:
+        mark = "✔"
+    else:
+        mark = "?"
     problems = [finding(*problem) for problem in list_problems(report)]
     if not all(verdict.is_met for verdict in report.verdicts):
         problems.insert(

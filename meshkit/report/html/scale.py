@@ -44,8 +44,11 @@ def format_milliseconds(seconds: float | None) -> str:
     if seconds is None:
         return NOTHING
     value = seconds * 1e3
-    decimals = 2 if value < 9.995 else 1 if value < 99.95 else 0  # noqa: PLR2004, as rounded: below 10, below 100
-    return f"{value:.{decimals}f}"
+    if value < 9.995:  # noqa: PLR2004 - below 10 after rounding
+        return f"{value:.2f}"
+    if value < 99.95:  # noqa: PLR2004 - below 100 after rounding
+        return f"{value:.1f}"
+    return f"{value:.0f}"
 
 
 def format_clock(at: float) -> str:

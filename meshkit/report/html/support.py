@@ -56,8 +56,9 @@ def _problems(bundle: Bundle) -> Iterator[Markup]:
             for name, why in bundle.examination.unavailable:
                 yield finding("?", f"could not check {name}", why)
         return
+    results = bundle.state.checks if bundle.state else ()
     for verdict in MOST_SEVERE_FIRST:
-        for result in bundle.state.checks if bundle.state else ():
+        for result in results:
             if result.verdict == verdict:
                 yield finding(checks.SIGNS[verdict], result.check, result.detail, result.hint)
 

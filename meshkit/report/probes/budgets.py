@@ -18,12 +18,19 @@ def as_table(report: ProbeReport) -> Table:
             *map(format_one_line, (each.series.source, each.series.target, each.series.probe)),
             format_availability(each),
             f"{each.failed:,} of {each.counted:,}",
-            NOTHING if each.remaining is None else f"{'' if each.is_met else '✘ '}{each.remaining:,.0%}",
+            _format_remaining(each),
             f"{format_period(each.unmeasured_s)} of {format_period(report.period_s)}",
         )
         for each in report.budgets
     ]
     return COLUMNS, rows
+
+
+def _format_remaining(budget: Budget) -> str:
+    if budget.remaining is None:
+        return NOTHING
+    share = f"{budget.remaining:,.0%}"
+    return share if budget.is_met else f"✘ {share}"
 
 
 def format_availability(budget: Budget) -> str:

@@ -6,6 +6,7 @@ Expectations and series without expectations are test cases. Datacenters without
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from meshkit.probes.expect import REACHABLE, Verdict
 from meshkit.probes.layers import order
@@ -23,9 +24,9 @@ def as_junit(report: ProbeReport) -> str:
 def _cases(report: ProbeReport) -> Iterator[Case]:
     for verdict in sorted(_list_verdicts(report), key=lambda verdict: order(verdict.summary.series)):
         series = verdict.summary.series
-        names = f"{series.source} to {series.destination}", str(series), verdict.condition
+        case = Case(suite=f"{series.source} to {series.destination}", class_name=str(series), name=verdict.condition)
         meaning = REASONS.get(verdict.summary.main_reason, "")
-        yield Case(*names) if verdict.is_met else Case(*names, "failure", verdict.observed, meaning)
+        yield case if verdict.is_met else replace(case, outcome="failure", message=verdict.observed, text=meaning)
     for datacenter, why in sorted(report.missing.items()):
         yield Case(
             suite="datacenters",

@@ -31,7 +31,8 @@ def live(report: ProbeReport) -> LiveView:
 
 def create_sparkline(windows: Iterable[Summary]) -> str:
     """Return a line of bars that shows the median latency of each recent time window."""
-    medians = [None if window.is_down else window.median_s or 0.0 for window in windows][-LAST_WINDOWS:]
+    latest = list(windows)[-LAST_WINDOWS:]
+    medians = [None if window.is_down else window.median_s or 0.0 for window in latest]
     known = [median for median in medians if median is not None]
     least = min(known, default=0.0)
     most = max(known, default=0.0)

@@ -17,7 +17,8 @@ LEGEND = "median round-trip time; ! some probes failed or lost a packet, ✘ all
 def as_matrix(report: ProbeReport, width: int) -> Iterator[str]:
     """Yield the lines of the matrix. Columns that don't fit into ``width`` characters continue in another block."""
     cells = {(link.source, link.destination): _describe(link) for link in report.links}
-    sources, destinations = (sorted({pair[end] for pair in cells} | report.missing.keys()) for end in (0, 1))
+    sources = sorted({source for source, _ in cells} | report.missing.keys())
+    destinations = sorted({destination for _, destination in cells} | report.missing.keys())
     first = _align([CORNER, *(mark_agent(name, report) for name in sources)])
     block = first
     for there in destinations:

@@ -6,6 +6,7 @@ import csv
 import io
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 from meshkit.probes.expect import HAS_RESULTS
@@ -111,10 +112,11 @@ def _create_table(report: NodeReport, cluster: str, *, details: bool) -> str:
     zones = {node.name: node.zone for node in report.nodes[cluster]}
     has_zones = report.by == NODE and any(zones.values())
     head = [f"{report.by} of {cluster}", *(["zone"] if has_zones else []), *shown]
-    lines = [
-        [name, *([zones[name] or NOTHING] if has_zones else []), *(format_cell(rows[name].get(t)) for t in shown)]
-        for name in names
-    ]
+    lines = []
+    for name in names:
+        zone = [zones[name] or NOTHING] if has_zones else []
+        cells = [format_cell(rows[name].get(target)) for target in shown]
+        lines.append([name, *zone, *cells])
     hidden = [(len(rows) - len(names), f"more {report.by}"), (len(targets) - len(shown), "more target")]
     more = " and ".join(count(*each) for each in hidden if each[0])
     return formatting.table(head, lines) + (f"\n{more}; to list all, use --output csv" if more else "")
@@ -162,17 +164,17 @@ def _list_cases(report: NodeReport) -> Iterator[Case]:
     for cluster, nodes in report.nodes.items():
         faults = [fault for fault in report.list_unexpected_faults() if fault.cluster == cluster]
         for node in nodes:
-            names = cluster, node.name, "has no fault"
+            case = Case(suite=cluster, class_name=node.name, name="has no fault")
             if texts := [fault.text for fault in faults if node.name in fault.nodes]:
-                yield Case(*names, "failure", texts[0], "\n".join(texts))
+                yield replace(case, outcome="failure", message=texts[0], text="\n".join(texts))
             elif node.untested:
-                yield Case(*names, "error" if node.untested in LOST else "skipped", node.why_untested)
+                yield replace(case, outcome="error" if node.untested in LOST else "skipped", message=node.why_untested)
             else:
-                yield Case(*names)
+                yield case
         for row in (row for row in report.rows if row.cluster == cluster):
             for verdict in row.verdicts:
-                names = cluster, f"{row.name} to {row.target}", verdict.condition
-                yield Case(*names) if verdict.is_met else Case(*names, "failure", verdict.observed)
+                case = Case(suite=cluster, class_name=f"{row.name} to {row.target}", name=verdict.condition)
+                yield case if verdict.is_met else replace(case, outcome="failure", message=verdict.observed)
     for cluster, why in sorted(report.missing.items()):
         yield Case(suite="clusters", class_name="clusters", name=f"{cluster} has results", outcome="error", message=why)
 

@@ -17,18 +17,26 @@ ALL = "all"
 
 def get_rows(wanted: Sequence[ProbeSpec]) -> list[tuple[str, ...]]:
     """Return a table row for each entry of a schedule."""
-    return [
-        (
-            entry.name,
-            describe(entry),
-            ", ".join(entry.sources) or ALL,
-            ", ".join(entry.destinations) or (ALL if entry.kind in {LAYER_PROBES, SERVICE} else "-"),
-            duration.format_duration(entry.every_s),
-            "CronJob" if entry.every_s >= CRON_JOB_FROM_S else "agent and nodes" if entry.by else "agent",
-            ", ".join(entry.expect) or "-",
-        )
-        for entry in wanted
-    ]
+    return [_create_row(entry) for entry in wanted]
+
+
+def _create_row(entry: ProbeSpec) -> tuple[str, ...]:
+    default_destination = ALL if entry.kind in {LAYER_PROBES, SERVICE} else "-"
+    return (
+        entry.name,
+        describe(entry),
+        ", ".join(entry.sources) or ALL,
+        ", ".join(entry.destinations) or default_destination,
+        duration.format_duration(entry.every_s),
+        _describe_runner(entry),
+        ", ".join(entry.expect) or "-",
+    )
+
+
+def _describe_runner(entry: ProbeSpec) -> str:
+    if entry.every_s >= CRON_JOB_FROM_S:
+        return "CronJob"
+    return "agent and nodes" if entry.by else "agent"
 
 
 def merge_rows(found: Mapping[str, Sequence[ProbeSpec]]) -> list[tuple[tuple[str, ...], str]]:

@@ -45,7 +45,13 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
         findings = [each if each.severity == "note" else replace(each, severity="warning") for each in findings]
     harmful = ("warning",) if works else ("error", "suspected")
     cause = next((each for each in findings if each.severity in harmful), None)
-    verdict: Verdict = ("degraded" if cause else "healthy") if works else "broken" if cause else "unknown"
+    verdict: Verdict
+    if works:
+        verdict = "degraded" if cause else "healthy"
+    elif cause:
+        verdict = "broken"
+    else:
+        verdict = "unknown"
     errors = {**evidence.source.unavailable, **evidence.destination.unavailable, **evidence.unavailable}
     return Diagnosis(
         route=str(evidence.path),
@@ -133,9 +139,11 @@ def _measure_application(evidence: ExposedEvidence) -> HopResult:
 
 def _describe_answer(evidence: ExposedEvidence) -> str:
     is_tcp = evidence.path.port.protocol == "tcp"
-    if evidence.greeting and not evidence.error:
+    if evidence.error:
+        return evidence.error
+    if evidence.greeting:
         return f"greeting of {TITLES.get(evidence.greeting, evidence.greeting)}"
-    return evidence.error or (CONNECTED if is_tcp else f"HTTP status {(evidence.answer or {})['status']}")
+    return CONNECTED if is_tcp else f"HTTP status {(evidence.answer or {})['status']}"
 
 
 def _list_observations(evidence: ExposedEvidence) -> Iterator[str]:

@@ -24,9 +24,13 @@ def find_blocking(policies: Sequence[Manifest], labels: Mapping[str, str], port:
 
 def _can_allow(rule: Manifest, port: int) -> bool:
     has_peer = any(is_selected(peer.get("podSelector"), POD_LABELS) for peer in rule.get("to") or [{}])
-    return has_peer and any(
-        each.get("protocol", "TCP") == "TCP"
-        and isinstance(first := each.get("port", port), int)
-        and first <= port <= each.get("endPort", first)
-        for each in rule.get("ports") or [{}]
-    )
+    return has_peer and any(_has_port(each, port) for each in rule.get("ports") or [{}])
+
+
+def _has_port(entry: Manifest, port: int) -> bool:
+    """Return whether an entry of a rule's ports contains a TCP port. An entry without a port contains all."""
+    first = entry.get("port", port)
+    if entry.get("protocol", "TCP") != "TCP" or not isinstance(first, int):
+        return False
+    last: int = entry.get("endPort", first)
+    return first <= port <= last

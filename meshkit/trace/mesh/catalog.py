@@ -69,26 +69,24 @@ def count_passing(entries: Sequence[Document]) -> int:
 def parse_chain(response: Document) -> Chain:
     """Parse ``/v1/discovery-chain``. Failover targets come last, in the configured order."""
     found = response["Chain"]
-    failovers = [
-        target
-        for node in (found.get("Nodes") or {}).values()
-        for target in ((node.get("Resolver") or {}).get("Failover") or {}).get("Targets") or ()
-    ]
+    failovers: list[str] = []
+    for node in (found.get("Nodes") or {}).values():
+        resolver = node.get("Resolver") or {}
+        failover = resolver.get("Failover") or {}
+        failovers += failover.get("Targets") or ()
     targets = found.get("Targets") or {}
-    return Chain(
-        str(found.get("Protocol", "tcp")),
-        tuple(
-            ChainTarget(
-                str(target["Service"]),
-                str(target.get("ServiceSubset") or ""),
-                str(target["Datacenter"]),
-                failover=name in failovers,
-                filter=str((target.get("Subset") or {}).get("Filter") or ""),
-            )
-            for name, target in sorted(
-                targets.items(), key=lambda pair: failovers.index(pair[0]) + 1 if pair[0] in failovers else 0
-            )
-        ),
+    names = sorted(targets, key=lambda name: failovers.index(name) if name in failovers else -1)
+    parsed = tuple(_parse_target(targets[name], is_failover=name in failovers) for name in names)
+    return Chain(str(found.get("Protocol", "tcp")), parsed)
+
+
+def _parse_target(target: Document, *, is_failover: bool) -> ChainTarget:
+    return ChainTarget(
+        service=str(target["Service"]),
+        subset=str(target.get("ServiceSubset") or ""),
+        datacenter=str(target["Datacenter"]),
+        failover=is_failover,
+        filter=str((target.get("Subset") or {}).get("Filter") or ""),
     )
 
 
@@ -123,9 +121,10 @@ def get_lan_addresses(entries: Sequence[Document]) -> tuple[tuple[str, int], ...
 
 def find_critical_checks(entries: Sequence[Document]) -> tuple[HealthCheck, ...]:
     """Return one critical check of each instance, or an empty tuple if at least one instance is healthy."""
-    found = [
-        [check for check in _parse_checks(entry.get("Checks") or ()) if check.status == "critical"] for entry in entries
-    ]
+    found = []
+    for entry in entries:
+        checks = _parse_checks(entry.get("Checks") or ())
+        found.append([check for check in checks if check.status == "critical"])
     return tuple(critical[0] for critical in found) if all(found) else ()
 
 

@@ -114,7 +114,8 @@ def _growth(proxy: Proxy | None, cluster: EnvoyCluster | None, counter: str) -> 
 
 def has_connected(proxy: Proxy | None, cluster: EnvoyCluster | None) -> bool:
     """Return whether the request opened a connection to a cluster or used a pooled connection."""
-    opened, failed = (_growth(proxy, cluster, name) for name in ("upstream_cx_total", "upstream_cx_connect_fail"))
+    opened = _growth(proxy, cluster, "upstream_cx_total")
+    failed = _growth(proxy, cluster, "upstream_cx_connect_fail")
     return opened > failed or _growth(proxy, cluster, "upstream_cx_tx_bytes_total") > 0
 
 

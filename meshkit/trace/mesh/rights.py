@@ -34,8 +34,13 @@ def list_replication_needs(evidence: Evidence, primary: str) -> tuple[Need, ...]
     """Return what a secondary's token needs in the primary datacenter to copy ACLs and the path's config entries."""
     source = evidence.route.source.service
     destination = evidence.route.destination.service
-    rights = (("acl", "", "write"), ("service", source, "read"), ("service", destination, "read"))
-    return tuple((Right(primary, *right),) for right in dict.fromkeys((*rights, ("intention", destination, "read"))))
+    rights = (
+        Right(primary, resource="acl", name="", access="write"),
+        Right(primary, resource="service", name=source, access="read"),
+        Right(primary, resource="service", name=destination, access="read"),
+        Right(primary, resource="intention", name=destination, access="read"),
+    )
+    return tuple((right,) for right in dict.fromkeys(rights))
 
 
 def _list_for_source_sidecar(evidence: Evidence) -> Iterator[Need]:
@@ -61,7 +66,8 @@ def _list_for_source_gateway(evidence: Evidence) -> Iterator[Need]:
     """Yield the needs to read the other gateway from the federation states, which each datacenter stores."""
     there = evidence.destination.consul
     yield _create_need(evidence.source, "service", [GATEWAY], "write")
-    yield _create_need(evidence.source, "node", (entry.node for entry in (there.gateway_instances if there else ())))
+    gateways = there.gateway_instances if there else ()
+    yield _create_need(evidence.source, "node", (entry.node for entry in gateways))
 
 
 def _list_for_destination_gateway(evidence: Evidence) -> Iterator[Need]:
@@ -82,7 +88,8 @@ def _list_for_dns(evidence: Evidence) -> Iterator[Need]:
         instances = side.consul.instances if side.consul else None
         yield from _list_for_instances(side, evidence.route.destination.service, instances or ())
     else:
-        members = (name.rpartition(".") for name in (side.consul.wan if side.consul else ()))
+        wan = side.consul.wan if side.consul else {}
+        members = (name.rpartition(".") for name in wan)
         yield _create_need(side, "service", ["consul"])
         yield _create_need(side, "node", (node for node, _, datacenter in members if datacenter == side.datacenter))
 

@@ -53,14 +53,14 @@ def select_entries(kinds: Mapping[str, Iterable[Document]], source: str, destina
     """Return the entries that affect requests from a service to other services."""
     names = {PROXY_DEFAULTS: {"global"}, MESH: {MESH}, SERVICE_DEFAULTS: {source, *destinations}}
     names[INTENTIONS] = {ANY, *destinations}
-    return {
-        kind: {
-            str(entry["Name"]) if kind != MESH else MESH: _select_fields(entry, source)
-            for entry in entries
-            if entry.get("Name", MESH) in names.get(kind, destinations)
-        }
-        for kind, entries in kinds.items()
-    }
+    selected: dict[str, dict[str, Any]] = {}
+    for kind, entries in kinds.items():
+        selected[kind] = {}
+        for entry in entries:
+            if entry.get("Name", MESH) in names.get(kind, destinations):
+                name = MESH if kind == MESH else str(entry["Name"])
+                selected[kind][name] = _select_fields(entry, source)
+    return selected
 
 
 def _select_fields(entry: Document, source: str) -> Document:
@@ -167,10 +167,12 @@ def _list_local_settings(side: PathEnd, service: str, timeout: str) -> Iterator[
 
 def _list_gateway_settings(evidence: Evidence, hop: Hop) -> Iterator[Setting]:
     side = evidence.source if hop == "source gateway" else evidence.destination
-    for name, resolver in _get_entries(side, RESOLVER).items() if hop == "destination gateway" else ():
-        yield from _read(resolver, "ConnectTimeout", RESOLVER, name)
-    for gateway in side.consul.gateway_instances if side.consul else ():
-        yield from _read(gateway.config, "connect_timeout_ms", "", gateway.id)
+    if hop == "destination gateway":
+        for name, resolver in _get_entries(side, RESOLVER).items():
+            yield from _read(resolver, "ConnectTimeout", RESOLVER, name)
+    if side.consul:
+        for gateway in side.consul.gateway_instances:
+            yield from _read(gateway.config, "connect_timeout_ms", "", gateway.id)
     config = _get_entry(side, PROXY_DEFAULTS, "global").get("Config")
     yield from _read(config, "connect_timeout_ms", PROXY_DEFAULTS, "global")
 

@@ -52,7 +52,9 @@ class Target(ServerUrl):
     @property
     def transport(self) -> str:
         """Return TCP or UDP, or an empty string if the Service's ports decide."""
-        return "UDP" if self.scheme in OVER_UDP else "TCP" if self.scheme or self.path != "/" else ""
+        if self.scheme in OVER_UDP:
+            return "UDP"
+        return "TCP" if self.scheme or self.path != "/" else ""
 
     def __str__(self) -> str:
         """Return the URL without its query, which can contain secrets."""

@@ -25,7 +25,11 @@ def diagnose(e: PlainEvidence) -> Diagnosis:
     candidates = [] if cause else list(list_candidates(e))
     verdict = _get_verdict(e, cause)
     has_failed = e.failures or e.failed_lookup or e.proxied
-    first = cause.hop if cause else candidates[0][0] if candidates and has_failed else None
+    first = None
+    if cause:
+        first = cause.hop
+    elif candidates and has_failed:
+        first, _ = candidates[0]
     others = tuple(each for each in findings if each is not cause and each.severity != "suspected")
     return Diagnosis(
         route=e.title,

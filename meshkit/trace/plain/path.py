@@ -8,6 +8,8 @@ from typing import Literal
 
 from meshkit.kubernetes import Manifest, get_name
 
+PolicyVerdict = Literal["allowed", "denied", "partly", "unknown", "absent"]
+
 Entrance = Literal["cluster IP", "load balancer", "node port", "pod address"]
 
 
@@ -112,7 +114,7 @@ class Route:
 class PolicyCheck:
     """The decision for all endpoints in one direction. ``partly`` depends on the endpoint or the client's address."""
 
-    verdict: Literal["allowed", "denied", "partly", "unknown", "absent"] = "absent"
+    verdict: PolicyVerdict = "absent"
     text: str = ""
     context: str = ""
     allowing: Manifest = field(default_factory=dict)

@@ -128,7 +128,9 @@ def is_applied(policy: Manifest, own: Party, direction: Direction) -> bool:
 def _match_any(matches: Iterable[bool | None]) -> bool | None:
     """Combine the entries of a rule's list. An empty list matches everything."""
     found = set(matches)
-    return True if not found or True in found else None if None in found else False
+    if not found or True in found:
+        return True
+    return None if None in found else False
 
 
 def _match_peer(entry: Manifest, own: Party, peer: Party) -> bool | None:

@@ -59,7 +59,13 @@ def _lanes(seen: Overview, found: Sequence[Event]) -> Markup | None:
 
 
 def _mark(event: Event, now: float) -> Markup:
-    begin, end = (WIDTH * (1 - min(now - at, DAY_S) / DAY_S) for at in (event.begin, event.end or now))
+    begin = _get_position(event.begin, now)
+    end = _get_position(event.end or now, now)
     width = max(end - begin, MIN_WIDTH)
     title = tag("title", f"{clock(event.begin)} {event.subject}: {event.text}")
     return tag("rect", title, class_=MARKS[event.sign], x=min(begin, WIDTH - width), width=width, height=HEIGHT)
+
+
+def _get_position(at: float, now: float) -> float:
+    """Return the x coordinate of a time. The lane starts a day ago, and ends now."""
+    return WIDTH * (1 - min(now - at, DAY_S) / DAY_S)

@@ -128,7 +128,8 @@ def _list_services(seen: Overview, name: str) -> list[Row]:
         flows = [flow for flow in incoming if flow.service == service]
         state = flows[0].state if own == READY and flows and all(map(is_broken, flows)) else own
         rate = _format_rate(Link((), flows))
-        if state == READY and (shares := [flow.window.error_share or 0 for flow in flows if is_failing(flow)]):
+        shares = [flow.window.error_share or 0 for flow in flows if is_failing(flow)]
+        if state == READY and shares:
             rows.append(("degraded", service, f"{format_share(max(shares))} errors"))
         else:
             rows.append((kinds.get(state, "broken"), service, rate if state == READY and rate else state))

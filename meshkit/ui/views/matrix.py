@@ -24,7 +24,8 @@ Groups = Mapping[str, Sequence[str]]
 
 def group_view(seen: Overview, row: str, column: str) -> Markup:
     """Return the view of the latency between two groups. ``row`` and ``column`` can also name single clusters."""
-    rows, columns = (seen.groups.get(name) or (seen.clusters[name].name,) for name in (row, column))
+    rows = seen.groups.get(row) or (seen.clusters[row].name,)
+    columns = seen.groups.get(column) or (seen.clusters[column].name,)
     title = f"{row} → {column}"
     return view(title, "/", heading(title), matrix(seen, ungroup(rows), ungroup(columns)))
 
@@ -63,12 +64,15 @@ def _name(seen: Overview, name: str, members: Sequence[str], scope: str) -> Mark
 
 
 def _cell(seen: Overview, row: tuple[str, Sequence[str]], column: tuple[str, Sequence[str]], scale: Scale) -> Markup:
-    paths = [p for a in row[1] for b in column[1] if (p := seen.paths.get((a, b)))]
+    row_title, sources = row
+    column_title, destinations = column
+    pairs = [(source, destination) for source in sources for destination in destinations]
+    paths = [seen.paths[pair] for pair in pairs if pair in seen.paths]
     if not paths:
         return tag("td", None if row == column else NOTHING, class_="none")
-    if len(row[1]) == len(column[1]) == 1:
+    if len(pairs) == 1:
         return _path_cell(seen, paths[0], scale)
-    return _group_cell(seen, paths, (row[0], column[0]), scale)
+    return _group_cell(seen, paths, (row_title, column_title), scale)
 
 
 def _path_cell(seen: Overview, path: Path, scale: Scale) -> Markup:

@@ -30,7 +30,13 @@ def overview(seen: Overview) -> Markup:
 
     The matrix is above the problems, so that the matrix doesn't move when a problem appears.
     """
-    title = f"{'…' if not seen.is_complete else '✔' if seen.healthy else '✘'} {seen.federation or 'clusters'}"
+    if not seen.is_complete:
+        mark = "…"
+    elif seen.healthy:
+        mark = "✔"
+    else:
+        mark = "✘"
+    title = f"{mark} {seen.federation or 'clusters'}"
     return view(
         title,
         "/",
@@ -79,16 +85,13 @@ def verdict(seen: Overview) -> Markup:
     answering = sum(not dc.error for dc in seen.state.datacenters)
     working = len(seen.measured - seen.broken)
     watched = len(seen.measured | seen.paths.keys())
-    ends = [c.not_after for dc in seen.state.datacenters for c in dc.certificates if c.name == SERVER_CERT]
-    left_s = min(ends).timestamp() - seen.now if ends else 0.0
     values = {
         "clusters": f"{answering} of {len(seen.clusters)} answer",
         "paths": f"{working} of {watched} work" if watched else "not probed",
         "median": format_duration(median(known)) if known else NOTHING,
-        "next certificate": NOTHING if not ends else f"ends in {format_period(left_s)}" if left_s > 0 else "expired",
     }
-    if seen.is_plain:
-        del values["next certificate"]
+    if not seen.is_plain:
+        values["next certificate"] = _describe_next_expiry(seen)
     return tag(
         "section",
         tag("i", mark, aria_hidden="true"),
@@ -96,6 +99,14 @@ def verdict(seen: Overview) -> Markup:
         facts(values),
         class_=f"verdict {kind}",
     )
+
+
+def _describe_next_expiry(seen: Overview) -> str:
+    ends = [c.not_after for dc in seen.state.datacenters for c in dc.certificates if c.name == SERVER_CERT]
+    if not ends:
+        return NOTHING
+    left_s = min(ends).timestamp() - seen.now
+    return f"ends in {format_period(left_s)}" if left_s > 0 else "expired"
 
 
 def _line(seen: Overview, found: Problem) -> Markup:

@@ -32,7 +32,9 @@ def find_places(seen: Overview) -> dict[str, list[str]]:
     places: dict[str, list[str]] = defaultdict(list)
     for cluster in seen.clusters.values():
         consul = cluster.state.value.consul if cluster.state.value else None
-        for name in consul.catalogs.get(cluster.name, ()) if consul else ():
+        if not consul:
+            continue
+        for name in consul.catalogs.get(cluster.name, ()):
             if name not in HIDDEN and not name.endswith(HIDDEN_SUFFIX):
                 places[name].append(cluster.name)
     return {name: places[name] for name in sorted(places, key=lambda name: (name.startswith(PROBE), name))}
@@ -58,9 +60,13 @@ def service(seen: Overview, name: str, intentions: Rules, instances: Mapping[str
     for place in places[name]:
         gateway = states[place].gateway
         sidecars = found.get(place)
-        ready = sum(not each.critical for each in sidecars or ())
-        mark = "?" if sidecars is None else "✔" if 0 < ready == len(sidecars) else "✘"
-        healthy = NOTHING if sidecars is None else f"{ready} of {len(sidecars)}"
+        if sidecars is None:
+            mark = "?"
+            healthy = NOTHING
+        else:
+            ready = sum(not each.critical for each in sidecars)
+            mark = "✔" if 0 < ready == len(sidecars) else "✘"
+            healthy = f"{ready} of {len(sidecars)}"
         upstreams = sorted({up.service for each in sidecars or () for up in each.upstreams})
         where = [sign(mark), " ", tag("a", place, href=f"/cluster/{place}")]
         gateways = NOTHING if states[place].error else f"{gateway.ready} of {gateway.desired}"
@@ -89,6 +95,7 @@ def intention(wanted: Intention, intentions: Rules, job: Job | None, now: float,
         result = badge("✔", f"applied in all datacenters at {clock(job.ended)}")
     verb = "Allow" if wanted.action == "allow" else "Deny"
     title = f"{verb} connections from {_name(names[0])} to {_name(names[1])}"
+    control = button if allow_changes else hint
     return view(
         title,
         SECTION,
@@ -98,7 +105,7 @@ def intention(wanted: Intention, intentions: Rules, job: Job | None, now: float,
             facts({"current intention": current, "new intention": _format(wanted)}),
             command(shlex.join(["meshkit", wanted.action, *names])),
             result,
-            (button if allow_changes else hint) if job is None or job.ended else None,
+            control if job is None or job.ended else None,
             class_="card notice",
         ),
         tag("p", tag("a", f"Back to {names[1]}", href=f"/service/{names[1]}")) if names[1] != ANY else None,

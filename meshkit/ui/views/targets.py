@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from meshkit.health.paths import MIN_FAILURES, Measurement
 from meshkit.probes.probe import Series
@@ -17,15 +18,22 @@ COLUMNS = ("probe", "from", "target", "state", "median", "last day")
 WORST_FIRST = "✘?!✔"
 
 
+class _Result(NamedTuple):
+    mark: str
+    text: str
+    series: Series
+    last: Measurement
+
+
 def list_targets(seen: Overview, clusters: Iterable[str]) -> Markup | None:
     """Return a section with the probes from these clusters, failing ones first, or None if there are none."""
-    found = [
-        (*_describe(seen, series, last), series, last)
-        for name in clusters
-        if (results := seen.clusters[name].results.value)
-        for series, last in results.others.items()
-    ]
-    found.sort(key=lambda each: (WORST_FIRST.index(each[0]), str(each[2])))
+    found = []
+    for name in clusters:
+        if results := seen.clusters[name].results.value:
+            for series, last in results.others.items():
+                mark, text = _describe(seen, series, last)
+                found.append(_Result(mark, text, series, last))
+    found.sort(key=lambda each: (WORST_FIRST.index(each.mark), str(each.series)))
     rows = [_create_row(seen, *each) for each in found[:SHOWN]]
     more = tag("p", f"{len(found) - SHOWN:,} more probes", class_="soft") if len(found) > SHOWN else None
     return section("Scheduled probes", table(COLUMNS, rows), more) if rows else None
@@ -38,7 +46,8 @@ def _describe(seen: Overview, series: Series, last: Measurement) -> tuple[str, s
         return "?", "no current results"
     if last.failing >= MIN_FAILURES:
         return "✘", f"fails since {clock(last.since)}: {REASONS.get(last.reason, last.reason)}"
-    for each in results.value.unmet if results.value else ():
+    unmet = results.value.unmet if results.value else ()
+    for each in unmet:
         if each.series == series:
             return "✘", f"misses {each.expectation}: {each.detail}"
     if last.failing:

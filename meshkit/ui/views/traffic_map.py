@@ -36,7 +36,12 @@ def create_map(seen: Overview, focus: str = "") -> Markup:
     numbers = {name: number for number, names in enumerate(groups) for name in names}
     links = create_links(list(seen.paths.values()), seen.flows, numbers)
     wanted = _choose_arrows(links, len(groups), numbers.get(focus))
-    columns = MAX_CARDS if len(groups) == 1 else 2 if len(groups) <= FEW_CARDS else 1
+    if len(groups) == 1:
+        columns = MAX_CARDS
+    elif len(groups) <= FEW_CARDS:
+        columns = 2
+    else:
+        columns = 1
     cards = [create_card(seen, names, links.get((n, n), Link()), columns) for n, names in enumerate(groups)]
     layout = Layout(len(groups), max(height for _, height in cards), assign_lanes(wanted))
     picture = tag(

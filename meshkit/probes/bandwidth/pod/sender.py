@@ -194,7 +194,10 @@ def summarize_reports(reports: dict[float, tuple[int, float]], seconds: float, *
         at = max(each for each in times if each <= wanted + 1e-6)
         has_stalled = wanted - at > 2 * wire.TICK_S  # the receiver reports only new bytes
         ends.append((wanted if has_stalled else at, *reports[at]))
-    measured_s, arrived, busy_s = (last - first for first, last in zip(*ends, strict=True))
+    (began_s, bytes_before, busy_before_s), (ended_s, bytes_after, busy_after_s) = ends
+    measured_s = ended_s - began_s
+    arrived = bytes_after - bytes_before
+    busy_s = busy_after_s - busy_before_s
     return {
         "measured_s": measured_s,
         "arrived_bytes": arrived,

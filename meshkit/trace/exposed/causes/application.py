@@ -29,7 +29,7 @@ def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
     if evidence.answer and evidence.receivers == [path.server.datacenter]:
         words = {"Connection_refused": REFUSED, "connection_timeout": TIMED_OUT}
         reasons = [reason for word, reason in words.items() if _is_reset(evidence, word)]
-    reason = next(filter(None, reasons), "")
+    reason = next((each for each in reasons if each), "")
     return {f"{path.host or path.exposure.service}:{path.port.port}": reason} if reason else {}
 
 
@@ -133,7 +133,8 @@ def _detect_rejection(evidence: ExposedEvidence) -> Detections:
     refusals = [(at, why.removeprefix(REFUSAL)) for at, why in evidence.connections.items() if why.startswith(REFUSAL)]
     if evidence.refusal:
         refusals.insert(0, (_describe_application(evidence), evidence.refusal))
-    for server, error in refusals[:1]:
+    if refusals:
+        server, error = refusals[0]
         yield Detection(f"{server} refused the proxy: {error}", fix=fix)
 
 
@@ -159,7 +160,12 @@ def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
 def _detect_protocol(evidence: ExposedEvidence) -> Detections:
     port = evidence.path.port
     if _is_reset(evidence, "protocol_error"):
-        other = "tcp" if not evidence.path.exposure.jwt else "http2" if port.protocol == "http" else "http"
+        if not evidence.path.exposure.jwt:
+            other = "tcp"
+        elif port.protocol == "http":
+            other = "http2"
+        else:
+            other = "http"
         text = f"the response of {_describe_application(evidence)} on port {port.port} is not valid {port.protocol}"
         yield Detection(text, names={"port": str(port.port), "protocol": other})
 

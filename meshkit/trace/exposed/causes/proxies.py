@@ -31,10 +31,15 @@ def _find_errors(evidence: ExposedEvidence, kind: str) -> Detections:
     for side, hop in evidence.sides:
         errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
         for task, text in sorted(errors.items()):
-            found = "other" if task != "consul" else "token" if text.startswith("HTTP 403") else "consul"
-            if found == kind and (task != "jwt" or evidence.path.exposure.jwt):
+            if _classify_error(task, text) == kind and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 yield Detection(f"the proxies in {side.place} report: {task}: {text}", hop=hop, severity=severity)
+
+
+def _classify_error(task: str, text: str) -> str:
+    if task != "consul":
+        return "other"
+    return "token" if text.startswith("HTTP 403") else "consul"
 
 
 @CAUSES.add(

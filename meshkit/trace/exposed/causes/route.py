@@ -138,7 +138,7 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
 def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
     path = evidence.path
     reported = (page.get("name_failures", {}).get(path.key) for page in evidence.source.serving.values())
-    failure = next(filter(None, reported), CONNECTED)
+    failure = next((each for each in reported if each), CONNECTED)
     if failure.startswith(NOT_ADMITTED):
         fix = "check the network between the nodes, or restore the proxies' NetworkPolicy: {restore}"
         yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {failure}", fix=fix)

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import Any
 
 from meshkit.consul.names import probe_service
@@ -14,6 +15,7 @@ from meshkit.expose.pod.names import UNREACHABLE
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
+from meshkit.model.exposure import Exposure
 from meshkit.trace.evidence import DataSource
 from meshkit.trace.exposed import egress, summary
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
@@ -62,15 +64,19 @@ def read_paths(context: Context) -> Paths:
     """Read the path from each calling namespace to each exposed port in each serving datacenter."""
     known = {dc.name for dc in context.clusters}  # some commands leave out datacenters without a context
     paths = [
-        ExposedPath(exposure=each, port=port, origin=caller, caller=caller, server=server)
+        path
         for exposure in context.federation.exposures
-        for each in exposure.split() or [exposure]  # a headless Service without members may have some by now
-        for port in each.ports
-        for caller in each.callers
-        for server in each.servers
-        if {caller.datacenter, server.datacenter} <= known
+        for path in _list_paths(exposure)
+        if {path.caller.datacenter, path.server.datacenter} <= known
     ]
     return _read_gateways(context, _read(context, paths))
+
+
+def _list_paths(exposure: Exposure) -> Iterator[ExposedPath]:
+    parts = exposure.split() or [exposure]  # a headless Service without members may have some by now
+    for part in parts:
+        for port, caller, server in product(part.ports, part.callers, part.servers):
+            yield ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
 
 
 def _read(context: Context, paths: Sequence[ExposedPath]) -> Paths:
@@ -121,12 +127,7 @@ def _connect_to_imports(context: Context, found: Paths) -> Paths:
 
 def _connect_to_applications(context: Context, found: Paths) -> Paths:
     """Connect to the applications that have not certainly answered the request."""
-    untested = [
-        each
-        for each in found
-        if each.path.is_exposed
-        and (not each.answer or (each.error and not each.refusal) or each.receivers != [each.path.server.datacenter])
-    ]
+    untested = [each for each in found if each.path.is_exposed and not _has_application_answered(each)]
     keys = {each.path.key for each in untested}
     calls = {
         each.path.server: partial(namespaces.connect_to_applications, context, each.destination, keys)
@@ -140,6 +141,12 @@ def _connect_to_applications(context: Context, found: Paths) -> Paths:
         get_key=lambda path: path.server,
         store=lambda each, results: replace(each, connections=results.get(each.path.key, {})),
     )
+
+
+def _has_application_answered(evidence: ExposedEvidence) -> bool:
+    if not evidence.answer or (evidence.error and not evidence.refusal):
+        return False
+    return evidence.receivers == [evidence.path.server.datacenter]
 
 
 def _read_gateways(context: Context, found: Paths) -> Paths:

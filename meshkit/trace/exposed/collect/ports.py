@@ -68,14 +68,14 @@ def find_paths(context: Context, source: str, destination: str) -> list[ExposedP
     member, _, name = name.rpartition(".")
     origin = Place(find_datacenter(context, here).name, origin_namespace)
     found = _find_exposures(context, origin, Place(find_datacenter(context, there).name, namespace), name)
-    paths = [
-        ExposedPath(
-            exposure=each, port=port, origin=origin, caller=_find_caller(each, origin), server=server, workload=workload
-        )
-        for exposure, server in found
-        for each in _choose_members(exposure, member, source, server)
-        for port in each.ports
-    ]
+    paths = []
+    for exposure, server in found:
+        for part in _choose_members(exposure, member, source, server):
+            caller = _find_caller(part, origin)
+            paths += [
+                ExposedPath(exposure=part, port=port, origin=origin, caller=caller, server=server, workload=workload)
+                for port in part.ports
+            ]
     named = [each for each in paths if not number or each.port.port == int(number)]
     if not named:
         ports = ", ".join(map(str, sorted({each.port.port for each in paths})))

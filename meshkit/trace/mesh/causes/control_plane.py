@@ -104,7 +104,9 @@ def _detect_replication_problem(evidence: Evidence) -> Detections:
     severity="warning",
 )
 def _detect_failed_members(evidence: Evidence) -> Detections:
-    lost = {f"{pod}.{side.datacenter}" for side in evidence.sides for node in side.lost_nodes for pod in node.pods}
+    lost = set()
+    for side in evidence.sides:
+        lost |= {f"{pod}.{side.datacenter}" for node in side.lost_nodes for pod in node.pods}
     for side in evidence.sides:
         members = side.consul.wan if side.consul else {}
         failed = sorted(name for name, status in members.items() if status == "failed" and name not in lost)

@@ -103,7 +103,8 @@ def _detect_unknown(evidence: Evidence) -> Detections:
 )
 def _detect_critical(evidence: Evidence) -> Detections:
     for side, hop in list_gateways(evidence):
-        for check in side.consul.gateways_critical[:1] if side.consul else ():
+        if side.consul and side.consul.gateways_critical:
+            check = side.consul.gateways_critical[0]
             output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
             text = f"all mesh gateways of {side.datacenter} fail the health check {check.name}{output}"
             yield Detection(text, side.datacenter, hop)
@@ -123,8 +124,9 @@ def _detect_wrong_address(evidence: Evidence) -> Detections:
     The path depends only on the address of the destination's gateway. Consul servers use the addresses of both
     gateways.
     """
-    ends = (evidence.source, evidence.destination)
-    for here, there in (ends, ends[::-1]) if evidence.route.crosses else ():
+    if not evidence.route.crosses:
+        return
+    for here, there in ((evidence.source, evidence.destination), (evidence.destination, evidence.source)):
         known = here.consul.gateways.get(there.datacenter, ()) if here.consul else ()
         real = there.gateway_address
         wrong = [f"{host}:{port}" for host, port in known if real and (host, port) != real]
@@ -158,7 +160,9 @@ def _can_connect(evidence: Evidence, here: PathEnd) -> bool:
     severity="warning",
 )
 def _detect_no_address(evidence: Evidence) -> Detections:
-    for side in (evidence.source, evidence.destination) if evidence.route.crosses else ():
+    if not evidence.route.crosses:
+        return
+    for side in (evidence.source, evidence.destination):
         if side.gateway_lacks_address:
             text = f"the public Service of the mesh gateway in {side.datacenter} is missing or has no address"
             is_cause = side is evidence.destination and not evidence.succeeded

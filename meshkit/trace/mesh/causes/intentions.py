@@ -120,7 +120,8 @@ def _detect_not_replicated(evidence: Evidence) -> Detections:
     source = evidence.source
     destination = evidence.destination
     primary, other = (source, destination) if source.primary else (destination, source)
-    new, old = (side.consul.rule if side.consul else None for side in (primary, other))
+    new = primary.consul.rule if primary.consul else None
+    old = other.consul.rule if other.consul else None
     if new and old and new.action != old.action:
         text = f"the intention's action is {new.action} in {primary.datacenter}, but {old.action} in {other.datacenter}"
         yield Detection(text, other.datacenter)

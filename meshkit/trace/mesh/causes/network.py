@@ -209,14 +209,16 @@ def _detect_refused_port(evidence: Evidence) -> Detections:
 )
 def _detect_mtu_black_hole(evidence: Evidence) -> Detections:
     found = evidence.measurements.get(measurement_keys.MTU)
+    if not found:
+        return
     here = evidence.source.datacenter
-    for answer in found.answers if found else ():
+    for answer in found.answers:
         if MTU_BLACK_HOLE in answer:
             is_cause = _has_timed_out(evidence) or _is_handshake_blocked(evidence)
             severity: Severity | None = "error" if is_cause else None
             yield Detection(f"from {here} to {evidence.destination.datacenter}: {answer}", here, severity=severity)
             return
-    if found and found.reason == "timeout_mtu" and _is_handshake_blocked(evidence):
+    if found.reason == "timeout_mtu" and _is_handshake_blocked(evidence):
         text = "TCP connections succeed, but TLS handshakes fail and the path MTU could not be determined"
         yield Detection(text, here, severity="error")
 

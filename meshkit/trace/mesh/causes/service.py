@@ -61,7 +61,8 @@ def _find_mismatch(evidence: Evidence) -> tuple[str, int, Sockets] | None:
         return None
     address, port = target
     hosts = ALL_ADDRESSES | (LOOPBACK if address in LOOPBACK else {address})
-    return None if any(at == port and host in hosts for host, at in sockets) else (address, port, sockets)
+    is_listening = any(bound_port == port and host in hosts for host, bound_port in sockets)
+    return None if is_listening else (address, port, sockets)
 
 
 def _get_failed_containers(evidence: Evidence) -> tuple[str, ...]:
@@ -103,7 +104,7 @@ def _detect_critical(evidence: Evidence) -> Detections:
     groups = [group for group in (view.instances, view.sidecars) if group] if view else []
     if not any(all(entry.critical for entry in group) for group in groups):
         return
-    check = next(check for group in groups for entry in group for check in entry.critical)
+    check = next(entry.critical[0] for group in groups for entry in group if entry.critical)
     output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
     yield Detection(f"all instances of {evidence.route.destination.service} fail the check {check.name}{output}")
 

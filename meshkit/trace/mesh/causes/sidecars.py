@@ -154,7 +154,8 @@ def _detect_overflow(evidence: Evidence) -> Detections:
     for proxy, side, hop in envoys(evidence):
         increased = sorted(name for name in proxy.counters if any(overflow in name for overflow in OVERFLOWS))
         relevant = [name for name in increased if _is_counter_on_path(name, proxy, evidence)]
-        for name in sorted(relevant, key=proxy.is_busy)[:1]:
+        if relevant:
+            name = min(relevant, key=proxy.is_busy)
             limit = next((c.max_connections for c in proxy.clusters.values() if f".{c.name}." in name), 0)
             reached = f"connection limit of {limit}" if limit else "connection limit"
             fix = ""
@@ -241,7 +242,9 @@ def _detect_ejected(evidence: Evidence) -> Detections:
         return
     for proxy, side, hop in envoys(evidence):
         for cluster in request_progress.find_clusters_on_path(proxy, evidence):
-            for address, port, reason in cluster.endpoints if not cluster.healthy else ():
+            if cluster.healthy:
+                continue
+            for address, port, reason in cluster.endpoints:
                 if "outlier" in reason:
                     text = f"{proxy.id} has ejected endpoint {address}:{port} of {cluster.name.partition('.')[0]}"
                     yield Detection(text, side.datacenter, hop)

@@ -44,7 +44,8 @@ def _detect_rejected(evidence: Evidence) -> Detections:
     Errors about other paths are notes, because Envoy keeps reporting an error after its cause is fixed.
     """
     for proxy, side, hop in envoys(evidence):
-        for error in sorted(proxy.rejected, key=lambda error: not _is_on_path(evidence, hop, error))[:1]:
+        if proxy.rejected:
+            error = next((each for each in proxy.rejected if _is_on_path(evidence, hop, each)), proxy.rejected[0])
             text = f"{proxy.id} in pod {proxy.pod} rejects {shorten(error, MAX_ERROR_LENGTH)}"
             severity: Severity | None = None if _is_on_path(evidence, hop, error) else "note"
             yield Detection(text, side.datacenter, hop, severity=severity)

@@ -204,9 +204,10 @@ class Trace:
         for name, side in ((SOURCE, source), (DESTINATION, destination)):
             if (entry := components.find_sidecar(side)) and side.reachable:
                 calls[name] = partial(clusters.find_pod, self.context.kube[side.datacenter], entry.address)
-        for address, _ in measure.get_other_instances(destination) if destination.reachable else ():
-            kube = self.context.kube[destination.datacenter]
-            calls[f"{REPLICA} {address}"] = partial(clusters.find_pod, kube, address)
+        if destination.reachable:
+            for address, _ in measure.get_other_instances(destination):
+                kube = self.context.kube[destination.datacenter]
+                calls[f"{REPLICA} {address}"] = partial(clusters.find_pod, kube, address)
         results, errors = self._call_until(READ_END_S + MIN_STEP_S, calls)
         for name, error in errors.items():
             pod = {SOURCE: SOURCE_POD, DESTINATION: DESTINATION_POD}.get(name, name)
@@ -260,7 +261,12 @@ class Trace:
         """Make TLS handshakes, and read sockets of the destination and of gateways that can't be reached."""
         calls: dict[str, Callable[[], Any]] = {
             "TLS handshakes": partial(
-                measure.probe_handshakes, self.context, self.route, source, destination, self.probes
+                measure.probe_handshakes,
+                self.context,
+                self.route,
+                source=source,
+                destination=destination,
+                progress=self.probes,
             )
         }
         if self.sent.request and (risk := RISKS.get(self.sent.request.protocol)):

@@ -97,8 +97,8 @@ def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and w
         ):
             if local := get_local_address(side):
                 add(side, name, TcpTarget(*local), CONNECT_S)
-            for pod in side.gateway_pods[:1]:
-                target = TcpTarget(pod.address, GATEWAY_CONTAINER_PORT)
+            if side.gateway_pods:
+                target = TcpTarget(side.gateway_pods[0].address, GATEWAY_CONTAINER_PORT)
                 add(side, f"{name}{measurement_keys.POD_SUFFIX}", target, CONNECT_S)
     there = route.destination
     service = there.service if by_name else "consul"
@@ -152,12 +152,13 @@ def _list_handshakes(
             yield destination, measurement_keys.AT_OWN_GATEWAY, local, "mesh"
     if sidecar := get_sidecar_address(destination):
         yield destination, measurement_keys.AT_SIDECAR, sidecar, "mesh"
-    for other in get_other_instances(destination):
-        yield destination, "{}{}:{}".format(measurement_keys.OTHER_INSTANCE, *other), other, "mesh"
+    for host, port in get_other_instances(destination):
+        yield destination, f"{measurement_keys.OTHER_INSTANCE}{host}:{port}", (host, port), "mesh"
     for side, name in ((source, measurement_keys.SOURCE_POD), (destination, measurement_keys.DESTINATION_POD)):
         ready = [pod.address for pod in side.gateway_pods if pod.ready][:MAX_INSTANCES]
-        for address in ready if route.crosses and len(ready) > 1 else ():
-            yield side, f"{name}{address}", (address, GATEWAY_CONTAINER_PORT), "mesh"
+        if route.crosses and len(ready) > 1:
+            for address in ready:
+                yield side, f"{name}{address}", (address, GATEWAY_CONTAINER_PORT), "mesh"
 
 
 def get_public_address(here: PathEnd, there: PathEnd) -> Address | None:

@@ -120,8 +120,9 @@ def _detect_response_missing(e: PlainEvidence) -> Detections:
     if e.failure and e.failure.unacknowledged:
         return  # the kernel acknowledges a request even if the application hangs
     is_late = e.failure and (e.failure.error == TIMEOUT or e.failure.status == HTTPStatus.GATEWAY_TIMEOUT)
-    for endpoint in [each for each, inside in e.inside.items() if inside.error == TIMEOUT and is_late][:1]:
-        yield _detect(e, f"{e.describe_failures()}; {endpoint} doesn't respond through a port forward either")
+    silent = [endpoint for endpoint, inside in e.inside.items() if inside.error == TIMEOUT]
+    if is_late and silent:
+        yield _detect(e, f"{e.describe_failures()}; {silent[0]} doesn't respond through a port forward either")
 
 
 @CAUSES.add(

@@ -23,7 +23,9 @@ def _detect_route(e: PlainEvidence, problem: str) -> Detections:
     """Report a route's problem only if the responses show it. Controllers can have routes from other sources."""
     is_missing = all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts)
     has_failed = e.failure and (e.failure.status or (problem == "rejected" and e.failure.error != TIMEOUT))
-    if (route := e.route) and route.problem == problem and (is_missing or (has_failed and problem != "unmatched")):
+    is_shown = is_missing or (has_failed and problem != "unmatched")
+    route = e.route
+    if route and route.problem == problem and is_shown:
         command = kubectl(route.context, route.manifest["metadata"]["namespace"])
         names = {"kubectl": command, "kind": route.kind.lower(), "name": get_name(route.manifest)}
         result = f" ({e.failure or e.attempts[0]})" if e.attempts else ""

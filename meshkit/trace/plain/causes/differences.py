@@ -41,7 +41,8 @@ def has_worked(results: Sequence[Attempt | Lookup]) -> bool:
 
 def _compare_sources(e: PlainEvidence) -> Iterator[Difference]:
     working: dict[str, Origin] = {origin.kind: origin for origin, found in e.origins.items() if has_worked(found)}
-    failing = "".join(f" to {each}" for each in list(find_failing(e))[:1])
+    endpoint = next(iter(find_failing(e)), None)
+    failing = f" to {endpoint}" if endpoint else ""
     subject = "lookups fail" if e.failed_lookup else f"requests{failing} fail"
     if origin := working.get("pod"):
         sidecar = f" with its {e.mesh} proxy" if e.mesh else ""

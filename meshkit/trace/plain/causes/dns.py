@@ -81,7 +81,9 @@ def _detect_dns_pod_settings(e: PlainEvidence) -> Detections:
     # With the wanted policy, dnsConfig only adds servers, so it can't explain why the first server is silent.
     differs = spec.get("dnsPolicy") != wanted or (spec.get("dnsConfig") and not _has_no_response(e))
     if e.failed_lookup and _cluster_resolves(e) and differs:
-        settings = f"dnsPolicy {spec.get('dnsPolicy')}" + " and hostNetwork" * spec.get("hostNetwork", False)
+        settings = f"dnsPolicy {spec.get('dnsPolicy')}"
+        if spec.get("hostNetwork"):
+            settings += " and hostNetwork"
         text = f"with {settings}, {describe_lookup(e.failed_lookup)}; the cluster's DNS Service resolves the name"
         fix = ""
         if e.workload and e.workload["kind"] != "Job":

@@ -18,18 +18,28 @@ def describe_state(pod: Manifest) -> str:
             reasons = filter(None, (_get_reason(pod, status), last))
             return f"has the unready container {status['name']}: {', '.join(reasons)}"
     messages = (get_condition(pod, kind).get("message") for kind in ("PodScheduled", "Ready"))
-    return f"is {pod['status']['phase']}: {next(filter(None, messages), 'not ready')}"
+    message = next((each for each in messages if each), "not ready")
+    return f"is {pod['status']['phase']}: {message}"
 
 
 def describe_exit(before: Manifest, after: Manifest, port: int) -> str:
     """Return how the container that serves a port exited between two snapshots of its pod, or an empty string."""
-    owners = (c for c in get_containers(before) if any(p["containerPort"] == port for p in c.get("ports") or ()))
+    owners = (container for container in get_containers(before) if _has_port(container, port))
     name = next(owners, get_application(before))["name"]
-    old, new = (next((s for s in get_container_statuses(pod) if s["name"] == name), {}) for pod in (before, after))
+    old = _find_status(before, name)
+    new = _find_status(after, name)
     ended = get_value(new, "state.terminated") or get_value(new, "lastState.terminated")
     if not ended or ended in (get_value(old, "state.terminated"), get_value(old, "lastState.terminated")):
         return ""
     return f"container {name} exited with code {ended['exitCode']} ({ended.get('reason')})"
+
+
+def _has_port(container: Manifest, port: int) -> bool:
+    return any(each["containerPort"] == port for each in container.get("ports") or ())
+
+
+def _find_status(pod: Manifest, container: str) -> Manifest:
+    return next((status for status in get_container_statuses(pod) if status["name"] == container), {})
 
 
 def _get_reason(pod: Manifest, status: Manifest) -> str:

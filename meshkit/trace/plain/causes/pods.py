@@ -66,7 +66,8 @@ def _detect_destination_terminated(e: PlainEvidence) -> Detections:
     fix="make the application listen on 0.0.0.0 or ::, as with PostgreSQL's listen_addresses or MySQL's bind-address",
 )
 def _detect_destination_loopback_only(e: PlainEvidence) -> Detections:
-    for endpoint, sockets in list(find_deaf(e).items())[:1]:
+    if deaf := find_deaf(e):
+        endpoint, sockets = next(iter(deaf.items()))
         if bound := sockets.get_bound(endpoint.port):
             yield _detect(endpoint, f"listens on port {endpoint.port} only at {', '.join(bound)}")
 
@@ -80,9 +81,10 @@ def _detect_destination_loopback_only(e: PlainEvidence) -> Detections:
     "{kubectl} logs {pod} --all-containers --tail 50",
 )
 def _detect_destination_not_listening(e: PlainEvidence) -> Detections:
-    for endpoint, sockets in list(find_deaf(e).items())[:1]:
+    if deaf := find_deaf(e):
+        endpoint, sockets = next(iter(deaf.items()))
         if sockets.get_bound(endpoint.port):
-            continue
+            return
         wanted = e.backend.service_port.get("targetPort") if e.backend else None
         wanted = find_port(endpoint.pod, wanted) if endpoint.pod and isinstance(wanted, str) else wanted
         if wanted and e.backend and e.backend.spec.get("clusterIP") == "None" and sockets.get_bound(wanted):

@@ -72,7 +72,12 @@ def _set_protocol(route: Route, backend: Backend, scheme: str) -> str:
     if _is_nginx(route):
         value = {"h2c": "grpc", "h2": "grpcs"}.get(scheme, scheme).upper()
         return repairs.annotate(route.context, route.kind, route.manifest, NGINX_PROTOCOL, value)
-    value = "h2c" if scheme in HTTP2 else "https" if scheme in SECURE else "http"
+    if scheme in HTTP2:
+        value = "h2c"
+    elif scheme in SECURE:
+        value = "https"
+    else:
+        value = "http"
     if route.kind == "HTTPRoute" and value != "https":
         return repairs.set_port_field(backend, "appProtocol", "kubernetes.io/h2c" if value == "h2c" else value)
     if "traefik" in route.controller:
@@ -137,8 +142,9 @@ def _detect_route_setting_unusable(e: PlainEvidence) -> Detections:
     if not e.route or not inside or not is_bad or e.tested != "proxy":
         return
     for pattern, fix in LOGGED.items():
-        for found in [found for line in e.log_lines if (found := re.search(pattern, line))][-1:]:
-            reason = found[0].replace("\\", "")
+        matches = [found for line in e.log_lines if (found := re.search(pattern, line))]
+        if matches:
+            reason = matches[-1][0].replace("\\", "")
             yield Detection(f"{e.route}, and the controller reports: {reason}", e.route.context, fix=fix)
 
 
@@ -187,7 +193,12 @@ def _find_exclusion(e: PlainEvidence, route: Route) -> Detection | None:
     if not key or not (entry := e.first.backend):
         return None
     ranges = annotations[key].split(",")
-    own = e.pod["status"]["hostIP" if e.is_remote else "podIP"] if is_private(e.addresses[0]) or not e.is_remote else ""
+    if not e.is_remote:
+        own = e.pod["status"]["podIP"]
+    elif is_private(e.addresses[0]):
+        own = e.pod["status"]["hostIP"]
+    else:
+        own = ""
     logged = [each for line in e.log_lines for each in re.findall(r"forbidden by rule, client: ([^,]+),", line)]
     text = f"{route.kind} {get_name(route.manifest)} allows only {annotations[key]} in its annotation {key}"
     text += f"; the controller sees {logged[-1]}" if logged else ""

@@ -93,7 +93,8 @@ def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
 )
 def _detect_tls_untrusted(e: PlainEvidence) -> Detections:
     errors = [each.error for each in e.variations.get(Variation.VERIFIED, ()) if "VERIFY_FAILED" in each.error]
-    for certificate, _ in list(_list_certificates(e))[:1] if errors else ():
+    if errors and (presented := list(_list_certificates(e))):
+        certificate, _ = presented[0]
         text = f"{errors[0]}; the issuer is {certificate.issuer.rfc4514_string()}"
         yield Detection(text, hop=_get_hop(e), severity="error" if e.options.ca else "note")
 

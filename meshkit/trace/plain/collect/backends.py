@@ -108,7 +108,9 @@ def _find_exact(objects: Objects, address: str, target: Target, matches: Matches
                 yield read_backend(objects, service, "load balancer", port, target.transport)
             if each.get("nodePort") == port and address in objects.get_node_addresses():
                 yield read_backend(objects, service, "node port", each["port"], target.transport)
-    for pod in objects.search("Pod", fields=f"status.podIP={address},status.phase=Running") if address else ():
+    if not address:
+        return
+    for pod in objects.search("Pod", fields=f"status.podIP={address},status.phase=Running"):
         if not pod["spec"].get("hostNetwork"):
             single = Backend(
                 context=objects.context,
@@ -128,7 +130,8 @@ def read_backend(objects: Objects, service: Manifest, entrance: Entrance, port: 
     namespace = service["metadata"]["namespace"]
     name = get_name(service)
     offered = {each["protocol"]: each for each in spec.get("ports") or () if each["port"] == port}
-    transport = transport or ("UDP" if "UDP" in offered and "TCP" not in offered else "TCP")
+    if not transport:
+        transport = "UDP" if "UDP" in offered and "TCP" not in offered else "TCP"
     chosen = offered.get(transport, {})
     backend = Backend(
         context=objects.context,

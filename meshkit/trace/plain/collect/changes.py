@@ -41,9 +41,10 @@ def _list_objects(evidence: PlainEvidence, clusters: dict[str, Objects]) -> Iter
                 yield context, "NetworkPolicy", policy
     if route := evidence.route:
         yield route.context, route.kind, route.manifest
-    for name in ("coredns", "coredns-custom", "kube-dns") if evidence.failed_lookup else ():
-        if settings := clusters[evidence.context].get("ConfigMap", name, "kube-system"):
-            yield evidence.context, "ConfigMap", settings
+    if evidence.failed_lookup:
+        for name in ("coredns", "coredns-custom", "kube-dns"):
+            if settings := clusters[evidence.context].get("ConfigMap", name, "kube-system"):
+                yield evidence.context, "ConfigMap", settings
 
 
 def _list_writes(manifest: Manifest) -> Iterator[tuple[str, str]]:

@@ -92,13 +92,13 @@ class Survey:
         evidence.node_addresses = own or [pod["status"]["hostIP"]]
         if evidence.mesh == "Istio" and evidence.is_remote:
             evidence.registry_only = istio.find_registry_only(self.home, pod, evidence.target.host)
-        if backend := evidence.first.backend:
-            for each in backend.ready[:1]:
-                is_gateway = each.pod and [c["name"] for c in each.pod["spec"]["containers"]] == ["istio-proxy"]
-                if each.pod and find_mesh(each.pod) == "Istio" and not is_gateway:
-                    evidence.strict_mtls = istio.find_strict_mtls(
-                        self.get_cluster(backend.context), each.pod, each.port
-                    )
+        backend = evidence.first.backend
+        if backend and backend.ready:
+            endpoint = backend.ready[0]
+            is_gateway = endpoint.pod and [c["name"] for c in endpoint.pod["spec"]["containers"]] == ["istio-proxy"]
+            if endpoint.pod and find_mesh(endpoint.pod) == "Istio" and not is_gateway:
+                cluster = self.get_cluster(backend.context)
+                evidence.strict_mtls = istio.find_strict_mtls(cluster, endpoint.pod, endpoint.port)
 
     def _find_route(self, backend: Backend | None) -> Route | None:
         """Return the route of an HTTP request. A name can also lead to the cluster IP of an ingress controller."""
@@ -112,7 +112,10 @@ class Survey:
             public = set(backends.get_public_addresses(backend.service))
             return routes.find_route(self.get_cluster(backend.context), target, lambda found: bool(public & {*found}))
         clusters = [self.get_cluster(backend.context)] if backend else self.clusters
-        return next(filter(None, (routes.find_route(each, target, self._matches) for each in clusters)), None)
+        for cluster in clusters:
+            if route := routes.find_route(cluster, target, self._matches):
+                return route
+        return None
 
     def _find_backend(self, named: Backend | None) -> Backend | None:
         evidence = self.evidence

@@ -141,7 +141,7 @@ def _hold_connections(evidence: PlainEvidence, agent: Agent, request: Request) -
     """Look for a limit of open connections, on request or to tell such a limit from packet loss."""
     lost = sum(bool(each.syn_retransmits or each.stage == "connect") for each in evidence.attempts)
     is_suspected = lost >= MIN_SAMPLES and evidence.is_remote and len(evidence.addresses) == 1
-    count = evidence.options.connections or SMALL_BURST * is_suspected
+    count = evidence.options.connections or (SMALL_BURST if is_suspected else 0)
     if evidence.works and count and evidence.transport == "TCP" and not evidence.risk:
         round_trip_s = min(each.connect_s for each in evidence.attempts if each.connect_s)
         burst = Burst(request.address, request.port, count, 2 * round_trip_s + BURST_MARGIN_S)
@@ -184,7 +184,8 @@ def _plan_repeats(evidence: PlainEvidence, request: Request, count: int) -> Iter
         yield from [Planned(Question(evidence.target.host), evidence.lookups.append, 0)] * LOOKUPS
     is_sparing = evidence.risk and not evidence.always_fails("connect")
     count = MIN_SAMPLES if evidence.risk else count
-    for address in addresses[1:] if is_sparing else islice(cycle(addresses), max(count, len(addresses))):
+    repeated = addresses[1:] if is_sparing else islice(cycle(addresses), max(count, len(addresses)))
+    for address in repeated:
         yield Planned(replace(request, address=address), evidence.attempts.append)
     backend = evidence.first.backend
     # A sidecar treats requests to pod addresses differently, so their results would mislead.
@@ -196,7 +197,9 @@ def _plan_repeats(evidence: PlainEvidence, request: Request, count: int) -> Iter
     ):
         endpoints = backend.ready[:MAX_ENDPOINTS]
         rounds = MIN_SAMPLES if (evidence.failures or evidence.odd_statuses) and not evidence.risk else 1
-        for each in endpoints * (0 if is_sparing and len(endpoints) == 1 else rounds):
+        if is_sparing and len(endpoints) == 1:
+            rounds = 0
+        for each in endpoints * rounds:
             direct = replace(request, address=each.address, port=each.port)
             yield Planned(direct, evidence.direct.setdefault(each, []).append, 1 / len(endpoints))
         if len(backend.ready) > MAX_ENDPOINTS:
@@ -228,18 +231,17 @@ def _vary_address(evidence: PlainEvidence, agent: Agent, request: Request) -> It
         name = evidence.target.host if first.from_hosts else f"{evidence.target.host.rstrip('.')}."
         if first.from_hosts or ("." in evidence.target.host and ".svc" not in name and f"{first.names[-1]}." != name):
             others = set(agent.resolve(Question(name, use_hosts=False)).addresses) - set(first.addresses)
-            for address in sorted(others)[:1]:
-                yield Variation.OTHER_ADDRESS, replace(request, address=address)
+            if others:
+                yield Variation.OTHER_ADDRESS, replace(request, address=min(others))
 
 
 def _vary_failure(evidence: PlainEvidence, request: Request, failure: Attempt) -> Iterator[tuple[Variation, Request]]:
     if failure.stage == "connect":
         backend = evidence.first.backend
         known = [each["port"] for each in backend.spec.get("ports", ())][:3] if backend else []
-        for port in (
-            sorted({*known, 80, 443} - {request.port}) if evidence.is_remote and evidence.transport == "TCP" else ()
-        ):
-            yield Variation.OTHER_PORT, Request(request.address, port)
+        if evidence.is_remote and evidence.transport == "TCP":
+            for port in sorted({*known, 80, 443} - {request.port}):
+                yield Variation.OTHER_PORT, Request(request.address, port)
     elif request.scheme in TWINS and failure.status in (0, 400) and not failure.reply and failure.protocol != "redis":
         yield Variation.OTHER_SCHEME, replace(request, scheme=TWINS[request.scheme])
         yield from [(Variation.PROXY_PROTOCOL, replace(request, proxy_protocol=True))] * 2

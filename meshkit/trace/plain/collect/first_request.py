@@ -38,13 +38,16 @@ def send_first(evidence: PlainEvidence, agent: Agent) -> None:
     if not evidence.scheme:
         request, attempt = negotiation.discover(agent.send, request)
     else:
-        certainty: Certainty = "guessed" if not is_named else "exact" if evidence.route else "named"
+        certainty: Certainty = "guessed"
+        if is_named:
+            certainty = "exact" if evidence.route else "named"
         request, attempt = negotiation.negotiate(agent.send, request, certainty)
     if not is_named and request.scheme != "tcp" and _may_be_other_protocol(evidence, attempt):
         why = f"a request failed ({attempt}); to test a certain protocol, trace its URL, such as http://"
         evidence.unavailable["the port's protocol"] = why
         request = replace(request, scheme="tcp")
-        attempt = agent.send(replace(request, listen_s=negotiation.LONG_LISTEN_S * bool(attempt.protocol)))
+        listen_s = negotiation.LONG_LISTEN_S if attempt.protocol else 0.0
+        attempt = agent.send(replace(request, listen_s=listen_s))
     evidence.scheme = request.scheme
     evidence.request = request
     evidence.attempts.append(attempt)

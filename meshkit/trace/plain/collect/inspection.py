@@ -45,7 +45,8 @@ class Inspector:
 
     def ask_pods(self) -> None:
         """Send the request to a destination pod without the proxies in front of it."""
-        for endpoint, pod in self._choose_pods()[:1]:
+        if chosen := self._choose_pods():
+            endpoint, pod = chosen[0]
             self.evidence.inside[endpoint] = Inside()
             self._forward(endpoint, pod)
 
@@ -124,7 +125,12 @@ class Inspector:
             # A port forward also ends if nothing listens on the loopback interface.
             is_open = inside.after and inside.after.is_listening(LOOPBACK, endpoint.port)
             is_closed = is_open and attempt.error in (CLOSED, RESET)
-            inside.error = TIMEOUT if attempt.error == TIMEOUT else CLOSED if is_closed else ""
+            if attempt.error == TIMEOUT:
+                inside.error = TIMEOUT
+            elif is_closed:
+                inside.error = CLOSED
+            else:
+                inside.error = ""
             return
         inside.answer = replace(attempt, reply=redact(attempt.reply))
         inside.scheme = request.scheme
@@ -133,7 +139,8 @@ class Inspector:
             rest = request.path.removeprefix(prefix).removeprefix("/")
             inside.without_prefix = exchange.send(replace(request, path=f"/{rest}"))
         is_mixed = evidence.failures or evidence.odd_statuses
-        more = [exchange.send(request) for _ in range(REQUESTS - 1 if evidence.works and is_mixed else 0)]
+        repeats = REQUESTS - 1 if evidence.works and is_mixed else 0
+        more = [exchange.send(request) for _ in range(repeats)]
         inside.statuses |= {each.status for each in (attempt, *more) if each.status}
 
     def _add_container(self, kube: Kube, pod: Manifest) -> sockets.Sockets | None:

@@ -31,9 +31,10 @@ def find_registry_only(objects: Objects, pod: Manifest, host: str) -> str:
     is_listed = any(host == name or (name.startswith("*") and host.endswith(name[1:])) for name in patterns)
     if entries is None or is_listed or any(get_value(each, "spec.addresses") for each in entries):
         return ""
-    for each in _list_applied(objects, SIDECARS, pod, "spec.workloadSelector.labels")[:1]:
-        if mode := get_value(each, "spec.outboundTrafficPolicy.mode"):
-            return f"Sidecar {each['metadata']['namespace']}/{get_name(each)}" if mode == "REGISTRY_ONLY" else ""
+    if sidecars := _list_applied(objects, SIDECARS, pod, "spec.workloadSelector.labels"):
+        sidecar = sidecars[0]
+        if mode := get_value(sidecar, "spec.outboundTrafficPolicy.mode"):
+            return f"Sidecar {sidecar['metadata']['namespace']}/{get_name(sidecar)}" if mode == "REGISTRY_ONLY" else ""
     revision = (pod["metadata"].get("annotations") or {}).get("istio.io/rev", "default")
     name = "istio" if revision == "default" else f"istio-{revision}"
     settings = get_value(objects.get("ConfigMap", name, ROOT), "data.mesh") or ""

@@ -13,7 +13,7 @@ from meshkit.trace.plain.allowing import create_allowing
 from meshkit.trace.plain.arguments import is_private
 from meshkit.trace.plain.collect.objects import Objects
 from meshkit.trace.plain.collect.workloads import find_workload
-from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck
+from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, PolicyVerdict
 from meshkit.trace.plain.plugins import Plugin, decide_with, find_plugin
 from meshkit.trace.plain.policies import Direction, Flow, Party
 
@@ -130,8 +130,11 @@ def _evaluate(
     if not closed:
         return PolicyCheck("allowed" if worst.is_allowed else "unknown", worst.text)
     known = [_add_workloads(objects, flow) for flow in closed if not flow.client.is_unidentified]
+    verdict: PolicyVerdict = "unknown"
+    if not worst.is_doubted:
+        verdict = "denied" if len(closed) == len(flows) else "partly"
     return PolicyCheck(
-        "unknown" if worst.is_doubted else "denied" if len(closed) == len(flows) else "partly",
+        verdict,
         worst.text,
         objects.context,
         allowing=create_allowing(known, direction, policies, plugin) if known else {},

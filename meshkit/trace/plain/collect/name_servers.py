@@ -21,7 +21,8 @@ def compare(evidence: PlainEvidence, home: Objects, agent: Agent) -> None:
     servers = lookups[0].servers
     questions = {NameServer(f"DNS server {each}"): Question(name, each, tries=1) for each in servers if servers[1:]}
     service = evidence.dns.backend or read_dns_path(home, evidence.pod, lookups).backend
-    for each in service.ready[:MAX_PODS] if service else ():
+    endpoints = service.ready[:MAX_PODS] if service else []
+    for each in endpoints:
         text = f"DNS {each}" + (f" on node {each.node}" if each.node else "")
         questions[NameServer(text, is_pod=True)] = Question(name, each.address, port=each.port, tries=1)
     results = agent.run([*questions.values()] * MIN_SAMPLES)

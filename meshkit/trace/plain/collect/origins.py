@@ -100,7 +100,8 @@ def _find_task(evidence: PlainEvidence) -> Request | Question | None:
     failure = evidence.failure
     if not request or evidence.proxied:
         return None
-    for endpoint in [each for each in find_failing(evidence) if each in evidence.direct][:1]:
+    if failing := [each for each in find_failing(evidence) if each in evidence.direct]:
+        endpoint = failing[0]
         failure = evidence.direct[endpoint][0]
         request = replace(request, address=endpoint.address, port=endpoint.port)
     if not failure or failure.is_answer or (evidence.works and request is evidence.request):

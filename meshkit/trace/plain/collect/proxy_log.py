@@ -31,7 +31,8 @@ def read(evidence: PlainEvidence, clusters: Sequence[Objects]) -> None:
     """Add the log lines of the ingress controller, or of a destination pod that is a proxy itself."""
     is_proxy = evidence.failure and evidence.failure.status in UPSTREAM_ERRORS and evidence.tested == "application"
     proxy = evidence.backend if is_proxy else evidence.first.backend
-    if not proxy or not (is_proxy or (evidence.route and evidence.leg is (evidence.second or evidence.first))):
+    is_routed = evidence.route and evidence.leg is (evidence.second or evidence.first)
+    if not proxy or not (is_proxy or is_routed):
         return
     objects = next(each for each in clusters if each.context == proxy.context)
 
@@ -44,7 +45,8 @@ def read(evidence: PlainEvidence, clusters: Sequence[Objects]) -> None:
         evidence.unavailable[f"the log of {proxy}"] = error.text
         return
     evidence.log_lines = select_lines("\n".join(logs), evidence)
-    for address in UPSTREAM.findall("\n".join(evidence.log_lines))[-1:] if is_proxy else ():
+    if is_proxy and (upstreams := UPSTREAM.findall("\n".join(evidence.log_lines))):
+        address = upstreams[-1]
         evidence.stale_upstream = address if _is_unused(objects, address) else ""
 
 
@@ -66,4 +68,6 @@ def select_lines(log: str, evidence: PlainEvidence) -> list[str]:
     lines = [HIDDEN.sub("", each) for each in log.splitlines()]
     problems = {re.sub(r"\d+", "", each): each for each in lines if PROBLEM.search(each) and named.search(each)}
     latest = sorted(problems.values(), key=lines.index)[-SHOWN_LINES:]
-    return [shorten(each, MAX_LENGTH) for each in latest or [each for each in lines if CLIENT in each][-1:]]
+    if not latest:
+        latest = [each for each in lines if CLIENT in each][-1:]
+    return [shorten(each, MAX_LENGTH) for each in latest]

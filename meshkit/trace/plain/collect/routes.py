@@ -47,7 +47,11 @@ def _rank_host(pattern: str | None, target: Target) -> int:
     """Return a higher number for a more specific match, or -1."""
     if not pattern:
         return 0
-    return 2 if pattern == target.host else 1 if pattern[0] == "*" and target.host.endswith(pattern[1:]) else -1
+    if pattern == target.host:
+        return 2
+    if pattern.startswith("*") and target.host.endswith(pattern[1:]):
+        return 1
+    return -1
 
 
 def _rank_path(kind: str, pattern: str, target: Target) -> int:

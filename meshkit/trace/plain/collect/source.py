@@ -133,7 +133,8 @@ def read_environment(objects: Objects, pod: Manifest) -> dict[str, str]:
 
 def find_proxy(environment: Mapping[str, str], target: Target, scheme: str) -> Proxy | None:
     """Return the proxy for a request, like Go and curl. Raise MeshkitError if it is not an HTTP proxy."""
-    value, exceptions = (environment.get(n) or environment.get(n.upper(), "") for n in (f"{scheme}_proxy", "no_proxy"))
+    value = environment.get(f"{scheme}_proxy") or environment.get(f"{scheme.upper()}_PROXY", "")
+    exceptions = environment.get("no_proxy") or environment.get("NO_PROXY", "")
     entries = ["localhost", "127.0.0.0/8", "::1", *exceptions.lower().replace(",", " ").split()]
     if not value or any(_is_excepted(target, entry) for entry in entries):
         return None
