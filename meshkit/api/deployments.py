@@ -85,7 +85,13 @@ def deploy(caller: Caller, choice: ReleaseChoice, request: DeployRequest, *, dry
         federation_id = _read_federation_id(access) if any(each.expose for each in app.releases) else ""
         found = access.select()
         targets = TargetFactory(
-            found, deployer, overrides, settings, request.adopt, request.new_revision, federation_id
+            found=found,
+            deployer=deployer,
+            overrides=overrides,
+            settings=settings,
+            adopt=request.adopt,
+            new_revision=request.new_revision,
+            federation_id=federation_id,
         )
         planner = Planner(found, targets, access.measure_latency, choice.skip_unreachable, is_narrowed)
         sequence = ReleaseSequence(caller, planner, lambda plan: _add_traffic(access, plan, deployer))
@@ -139,13 +145,8 @@ def _read(choice: ReleaseChoice, request: DeployRequest) -> App:
             f"{request.file} has no release {choice.name}",
             f"use one of: {', '.join(each.name for each in app.releases)}",
         )
-    if not (
-        choice.contexts
-        or choice.tags
-        or app.contexts
-        or app.tags
-        or all(each.placement.clusters or each.placement.tags for each in chosen)
-    ):
+    has_selection = choice.contexts or choice.tags or app.contexts or app.tags
+    if not has_selection and not all(each.placement.clusters or each.placement.tags for each in chosen):
         raise UsageError(
             "expected the clusters to deploy to",
             "add --context or --tag, or clusters or tags in app.yaml. To list both, run: meshkit discover",

@@ -48,7 +48,9 @@ class Removal:
     @property
     def others(self) -> list[str]:
         """Return the datacenters whose clusters stay."""
-        return [name for name in (self.found.federation.contexts if self.found else ()) if name not in self.clusters]
+        if not self.found:
+            return []
+        return [name for name in self.found.federation.contexts if name not in self.clusters]
 
 
 def deprovision(caller: Caller, file: str, *, force: bool = False, dry_run: bool = False) -> ProvisionResult:
@@ -177,7 +179,9 @@ def report_cost(caller: Caller, inventory: Inventory, file: str) -> Iterator[Non
 
 def forget_lab(federation: str) -> None:
     """Remove the records of a federation's lab clusters, after the lab has deleted the clusters."""
-    inventory = Inventory(state_directory.root(), federation, None, SystemClock(), ignore)
+    inventory = Inventory(
+        root=state_directory.root(), federation=federation, backend=None, clock=SystemClock(), observe=ignore
+    )
     with inventory.opened():
         for record in inventory.clusters.values():
             if record.spec.cloud == LAB:

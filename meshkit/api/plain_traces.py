@@ -57,8 +57,8 @@ def parse_options(  # noqa: PLR0913 - the options of the command
         image=image or DEFAULT_IMAGE,
         ca=_read_ca(Path(ca_file)) if ca_file else "",
         timeout_s=duration.parse_option("--timeout", timeout, duration.MIN_TIMEOUT_S, MAX_TIMEOUT_S),
-        watch_s=duration.parse_option("--duration", watch, 0, MAX_WATCH_S),
-        idle_s=duration.parse_option("--idle", idle, 0, MAX_IDLE_S),
+        watch_s=duration.parse_option("--duration", watch, least_s=0, most_s=MAX_WATCH_S),
+        idle_s=duration.parse_option("--idle", idle, least_s=0, most_s=MAX_IDLE_S),
         connections=connections,
     )
     if via == "objects" and (options.watch_s or options.idle_s or connections):
@@ -94,14 +94,18 @@ def trace(  # noqa: PLR0913 - the options of the command
     session = clients.connect(list(clusters.values()), caller.observe, caller.timeout_s)
     if isinstance(end, short_forms.KindName) and end.kind == "Pod":
         end = read_pod_target(session.kube[end.cluster], end, options.path)
-    return Tracer(session, title, start, end, options, caller.confirm).run()
+    return Tracer(
+        session=session, title=title, source=start, destination=end, options=options, confirm=caller.confirm
+    ).run()
 
 
 def trace_any(  # noqa: PLR0913 - the options of the command
     caller: Caller, source: str, destination: str, choice: FederationChoice, options: TraceOptions, *, by_name: bool
 ) -> Diagnosis:
     """Trace through a federation if the arguments name its services or one of its exposures, and else without."""
-    is_host = "://" in destination or ("/" not in destination and (":" in destination or source.count("/") > 1))
+    is_url = "://" in destination
+    has_port = ":" in destination
+    is_host = is_url or ("/" not in destination and (has_port or source.count("/") > 1))
     if is_host or "://" in source or trace_arguments.is_short(source, destination, choice):
         return trace(caller, source, destination, choice.contexts, options, namespace=choice.namespace)
     has_workload = source.count("/") > 1
@@ -115,7 +119,8 @@ def trace_any(  # noqa: PLR0913 - the options of the command
         return trace(caller, source, destination, choice.contexts, options)
     if has_workload and not is_exposure(federation, source, destination):
         invocation.get().federation = ""
-        source, destination = (_replace_datacenter(federation, each) for each in (source, destination))
+        source = _replace_datacenter(federation, source)
+        destination = _replace_datacenter(federation, destination)
         return trace(caller, source, destination, choice.contexts, options)
     if options != TraceOptions(options.path):
         hint = "remove the other options, or trace from CONTEXT/NAMESPACE/WORKLOAD to a URL"

@@ -45,7 +45,13 @@ def attend(
 
     with invocation.use(replace(settings)):
         try:
-            yield Caller(report, ask, refuse, passphrase or read_passphrase(None, os.environ), timeout_s)
+            yield Caller(
+                observe=report,
+                confirm=ask,
+                ask_passphrase=refuse,
+                passphrase=passphrase or read_passphrase(None, os.environ),
+                timeout_s=timeout_s,
+            )
         except MeshkitError as error:
             _prepare(error)
             raise
@@ -58,9 +64,10 @@ def _prepare(error: MeshkitError) -> None:
     error.hint = _clean(hints.complete(error.hint))
     error.args = (error.text,)
     notes = [error.detail, *map(hints.complete, getattr(error, "__notes__", ()))]
-    for part in error.errors if isinstance(error, CombinedError) else ():
-        _prepare(part)
-        notes += [f"- {part.message}", *part.__notes__]
+    if isinstance(error, CombinedError):
+        for part in error.errors:
+            _prepare(part)
+            notes += [f"- {part.message}", *part.__notes__]
     error.__notes__ = [_clean(note) for note in (*notes, error.hint and f"hint: {error.hint}") if note]
 
 

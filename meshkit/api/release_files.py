@@ -84,7 +84,8 @@ def _find_clusters(caller: Caller, app: App) -> Candidates:
     """Return the file's clusters. Those that can't be read have only their tags from tags.yaml."""
     own = tags.load()
     contexts = [each.name for each in read_contexts()]
-    named = dict.fromkeys([word if word in own else find_context(word) for word in app.contexts] or [*contexts, *own])
+    listed_in_app = [word if word in own else find_context(word) for word in app.contexts]
+    named = dict.fromkeys(listed_in_app or [*contexts, *own])
     known = {name: PlainCluster(datacenter_name(name), name, tags=own.get(name, {})) for name in named}
     if listed := [name for name in named if name in contexts]:
         read = selection.select(listed if app.contexts else ())
@@ -117,7 +118,7 @@ def _place(caller: Caller, release: Release, found: Candidates) -> list[PlainClu
         found.require_match(word, "valuesByTag", release)
     if ignored := sorted(release.model_fields_set & {"checks", "expose", "rollout"}):
         caller.observe(Note(f"release {release.name}: only meshkit deploy uses {', '.join(ignored)}"))
-    return list(map(found.session.get_cluster, placement.place(release, found, (), lambda *_: {})[0]))
+    return list(map(found.session.get_cluster, placement.place(release, found, members=(), measure=lambda *_: {})[0]))
 
 
 def _get_public_values(release: Release, found: Candidates, cluster: PlainCluster) -> release_values.Values:

@@ -55,7 +55,12 @@ class Planner:
         self._check_selectors(release, session.clusters)
         version = release_charts.format_version(chart.name, chart.version, chart.app_version)
         extent = Extent(tuple(chosen), skipped, federation=newest.extent.federation)
-        return self._complete(Plan(release, version, session, {}, reasons, extent), chart, sites, needed)
+        return self._complete(
+            Plan(release=release, version=version, session=session, targets={}, reasons=reasons, extent=extent),
+            chart,
+            sites,
+            needed,
+        )
 
     def plan_again(self, plan: Plan, chart: ChartArchive) -> Plan:
         """Return a new plan for the same clusters, after the rollout of the needed releases."""
@@ -74,7 +79,8 @@ class Planner:
                 raise error
         session.raise_errors(errors, len(plan.extent.clusters))
         newest = records.find_newest(each.record for each in sites.values())
-        waves = [wave for each in order if (wave := [name for name in each if targets[name].needs_work])]
+        needing_work = ([name for name in wave if targets[name].needs_work] for wave in order)
+        waves = [wave for wave in needing_work if wave]
         return replace(plan, targets=targets, continued=newest if _continues(newest, targets) else None, waves=waves)
 
     def _check_selectors(self, release: Release, chosen: Sequence[PlainCluster]) -> None:

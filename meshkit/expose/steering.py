@@ -68,7 +68,13 @@ class Steering:
         wait = Change("await", "the end of open requests and TCP connections", self._datacenter)
         return (
             self._create_step(replace(self._rules, drained=drained), f"no new requests go to {self._datacenter}"),
-            Step("requests", "open requests have ended", lambda _: (wait,), self._wait_for_requests, 1),
+            Step(
+                name="requests",
+                result="open requests have ended",
+                plan=lambda _: (wait,),
+                act=self._wait_for_requests,
+                expected_s=1,
+            ),
         )
 
     def undrain(self) -> Sequence[Step[Context]]:
@@ -95,9 +101,8 @@ class Steering:
         label = self._label(self._exposed[0])
         for name in weights.keys() - known:
             raise UsageError(f"{name} doesn't serve {label}", hint=f"use these datacenters: {', '.join(known)}")
-        if weights and not (
-            any(weights.values()) and all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())
-        ):
+        are_in_range = all(type(each) is int and 0 <= each <= MAX_WEIGHT for each in weights.values())
+        if weights and not (are_in_range and any(weights.values())):
             raise UsageError(
                 f"expected weights from 0 to {MAX_WEIGHT}, and one above 0", f"use weights such as {known[0]}=90"
             )
@@ -116,7 +121,13 @@ class Steering:
     def _create_step(self, rules: Rules, result: str) -> Step[Context]:
         names = ", ".join(map(self._label, self._exposed))
         change = Change("verify" if rules == self._rules else "update", f"traffic rules of {names}", why=result)
-        return Step("rules", result, lambda _: (change,), lambda context: self._apply(context, rules), 1)
+        return Step(
+            name="rules",
+            result=result,
+            plan=lambda _: (change,),
+            act=lambda context: self._apply(context, rules),
+            expected_s=1,
+        )
 
     def _apply(self, context: Context, rules: Rules) -> None:
         version = traffic_rules.write(context, self._copies, rules).version

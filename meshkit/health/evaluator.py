@@ -31,7 +31,7 @@ def evaluate(observation: Observation) -> FederationState:
 
 def evaluate_exposures(summary: ExposureSummary) -> tuple[Problem, ...]:
     """Return the problems that ``evaluate`` would list for these exposures."""
-    observation = Observation("", datetime.now(UTC), (), (), exposed=summary)
+    observation = Observation(federation="", seen_at=datetime.now(UTC), datacenters=(), links=(), exposed=summary)
     return _run(observation, exposures.CHECKS)[1]
 
 
@@ -91,4 +91,6 @@ def _describe_scope(observation: Observation) -> str:
 
 
 def _count(number: int, noun: str) -> str:
-    return f"1 {noun}" if number == 1 else f"{format(number, ',') if number else 'no'} {noun}s"
+    if not number:
+        return f"no {noun}s"
+    return f"1 {noun}" if number == 1 else f"{number:,} {noun}s"

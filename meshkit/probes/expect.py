@@ -124,7 +124,10 @@ def imply_reachable(summary: Summary) -> Verdict:
 def check_answers(sample: Sample, texts: Iterable[str]) -> None:
     """Mark a successful DNS probe as failed if its answer lacks a record that the expectations name."""
     parts = (part.strip() for text in texts for part in text.split(","))
-    wanted = [record for part in parts if (match := _RESOLVES.fullmatch(part)) for record in match["answers"].split()]
+    wanted: list[str] = []
+    for part in parts:
+        if match := _RESOLVES.fullmatch(part):
+            wanted += match["answers"].split()
     answers = sample.answers or ()
     if wanted and not dns_records.normalize(wanted) <= dns_records.normalize(answers):
         sample.reason = WRONG_RECORDS
@@ -161,7 +164,7 @@ def _comparison(match: re.Match[str]) -> Condition:
         value, text = shares[name](summary) if name in shares else _latency(LATENCIES[name](summary))
         return value is not None and compare(value, limit), text
 
-    return Condition(match[0], evaluate, name, compare, limit)
+    return Condition(text=match[0], evaluate=evaluate, subject=name, compare=compare, limit=limit)
 
 
 def _reachable(summary: Summary) -> tuple[bool, str]:

@@ -77,7 +77,7 @@ def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and w
     probes: dict[str, list[Probe]] = {}
 
     def add(side: PathEnd, name: str, target: ProbeTarget, timeout_s: float, times: int = 1) -> None:
-        series = Series(side.datacenter, "", "", name)
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
         made = (
             Probe(id=f"{name}/{n}", series=series, target=target, interval_s=10.0, timeout_s=timeout_s)
             for n in range(times)
@@ -97,14 +97,14 @@ def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and w
         ):
             if local := get_local_address(side):
                 add(side, name, TcpTarget(*local), CONNECT_S)
-            for pod in side.gateway_pods[:1]:
-                target = TcpTarget(pod.address, GATEWAY_CONTAINER_PORT)
+            if side.gateway_pods:
+                target = TcpTarget(side.gateway_pods[0].address, GATEWAY_CONTAINER_PORT)
                 add(side, f"{name}{measurement_keys.POD_SUFFIX}", target, CONNECT_S)
     there = route.destination
     service = there.service if by_name else "consul"
     add(source, measurement_keys.DNS, DnsTarget(f"{service}.service.{there.datacenter}.consul."), CONNECT_S)
     add(source, measurement_keys.CLUSTER_DNS, DnsTarget(CLUSTER_NAME), CONNECT_S)
-    _run(context, probes, {}, progress, (source, destination))
+    _run(context, probes, identities={}, progress=progress, sides=(source, destination))
 
 
 def probe_handshakes(
@@ -118,7 +118,7 @@ def probe_handshakes(
     probes: dict[str, list[Probe]] = {}
     if sidecar := get_sidecar_address(destination):
         # Even a bare connection makes a sidecar connect to its service, so this can't run before the tagged request.
-        series = Series(destination.datacenter, "", "", measurement_keys.SIDECAR)
+        series = Series(source=destination.datacenter, destination="", service="", probe=measurement_keys.SIDECAR)
         probes[destination.datacenter] = [
             Probe(id="sidecar", series=series, target=TcpTarget(*sidecar), interval_s=10.0, timeout_s=CONNECT_S)
         ]
@@ -131,7 +131,7 @@ def probe_handshakes(
             verify="mesh",
             identity=identity,
         )
-        series = Series(side.datacenter, "", "", name)
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
         probes.setdefault(side.datacenter, []).append(
             Probe(id=name, series=series, target=target, interval_s=10.0, timeout_s=HANDSHAKE_S)
         )
@@ -152,12 +152,13 @@ def _list_handshakes(
             yield destination, measurement_keys.AT_OWN_GATEWAY, local, "mesh"
     if sidecar := get_sidecar_address(destination):
         yield destination, measurement_keys.AT_SIDECAR, sidecar, "mesh"
-    for other in get_other_instances(destination):
-        yield destination, "{}{}:{}".format(measurement_keys.OTHER_INSTANCE, *other), other, "mesh"
+    for host, port in get_other_instances(destination):
+        yield destination, f"{measurement_keys.OTHER_INSTANCE}{host}:{port}", (host, port), "mesh"
     for side, name in ((source, measurement_keys.SOURCE_POD), (destination, measurement_keys.DESTINATION_POD)):
         ready = [pod.address for pod in side.gateway_pods if pod.ready][:MAX_INSTANCES]
-        for address in ready if route.crosses and len(ready) > 1 else ():
-            yield side, f"{name}{address}", (address, GATEWAY_CONTAINER_PORT), "mesh"
+        if route.crosses and len(ready) > 1:
+            for address in ready:
+                yield side, f"{name}{address}", (address, GATEWAY_CONTAINER_PORT), "mesh"
 
 
 def get_public_address(here: PathEnd, there: PathEnd) -> Address | None:

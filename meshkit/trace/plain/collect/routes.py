@@ -47,7 +47,11 @@ def _rank_host(pattern: str | None, target: Target) -> int:
     """Return a higher number for a more specific match, or -1."""
     if not pattern:
         return 0
-    return 2 if pattern == target.host else 1 if pattern[0] == "*" and target.host.endswith(pattern[1:]) else -1
+    if pattern == target.host:
+        return 2
+    if pattern.startswith("*") and target.host.endswith(pattern[1:]):
+        return 1
+    return -1
 
 
 def _rank_path(kind: str, pattern: str, target: Target) -> int:
@@ -68,7 +72,13 @@ def _follow_ingresses(objects: Objects, ingresses: list[Manifest], target: Targe
             return Route(objects.context, "Ingress", ingress, "has path patterns, which only its controller evaluates")
     if not (choice := _choose(choices)):
         text = f"has no rule for {target.host}{target.path}"
-        return Route(objects.context, "Ingress", ingresses[0], text, "" if objects.is_partial else "unmatched")
+        return Route(
+            context=objects.context,
+            kind="Ingress",
+            manifest=ingresses[0],
+            text=text,
+            problem="" if objects.is_partial else "unmatched",
+        )
     _, ingress, path = choice
     route = Route(
         objects.context, "Ingress", ingress, "handles the request", controller=_find_controller(objects, ingress)
