@@ -15,6 +15,7 @@ from meshkit.federation.backup.archive import Backup
 from meshkit.federation.backup.create import create_backup
 from meshkit.federation.backup.secret_files import create_file
 from meshkit.federation.caller import Caller
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults, lookup
 from meshkit.federation.restore import restore_steps
@@ -61,11 +62,9 @@ def restore(caller: Caller, backup: Backup, passphrase: bytes | None, name: str,
     datacenters = tuple(datacenter if dc.name == name else dc for dc in identity.federation.datacenters)
     federation = replace(identity.federation, datacenters=datacenters)
     deletion_plans.show(caller.observe, (), losses=_describe_losses(federation, datacenter, backup))
-    if federation.official and not context:
-        caller.say(
-            f"requests to and from {name} can fail for several minutes, until its injector has restarted and has "
-            "registered the gateways and pods that started after the backup"
-        )
+    outage = get_chart(federation).restore.describe_outage(datacenter)
+    if outage and not context:
+        caller.say(outage)
     caller.confirm(
         f"replace all data of Consul in {datacenter.name} (cluster {datacenter.context}) "
         f"with the backup of {backup.created_at:%Y-%m-%d %H:%M} UTC?"

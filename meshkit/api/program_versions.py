@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from functools import partial
 from typing import Literal
 
 import meshkit
 from meshkit.backends.base.kube import Ref
+from meshkit.consul import versions
 from meshkit.expose import proxy_config, proxy_objects
 from meshkit.expose.pod.names import PROXY
 from meshkit.federation.context import Context
@@ -57,11 +57,6 @@ def _read_proxies(context: Context, dc: Datacenter, namespace: str) -> ProgramSt
 
 
 def _create_state(kind: Literal["agent", "proxies"], *, namespace: str, version: str) -> ProgramState:
-    own = _parse(meshkit.__version__)
-    found = _parse(version) or own
+    own = versions.parse_release(meshkit.__version__)
+    found = versions.parse_release(version) or own
     return ProgramState(kind, namespace=namespace, version=version, is_older=found < own, is_newer=found > own)
-
-
-def _parse(version: str) -> tuple[int, ...]:
-    found = re.match(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})", version)
-    return tuple(map(int, found.groups())) if found else ()

@@ -11,6 +11,7 @@ from meshkit.errors import UsageError
 from meshkit.federation import lock
 from meshkit.federation.backup import create
 from meshkit.federation.caller import Caller
+from meshkit.federation.charts.description import read_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import dropped_objects, upgrade_target
 from meshkit.federation.mesh_yaml import consul_chart
@@ -60,7 +61,7 @@ def find_target(context: Context, consul: str, version: str, path: str) -> Upgra
     if kind or not path:
         return upgrade_target.resolve_target(context, consul, version, "")
     try:
-        found = consul_chart.read_chart(path, Path.cwd())
+        found = read_chart(path, Path.cwd())
     except chart_files.UnusableError as error:
         raise UsageError(f"--chart: {error}", hint=consul_chart.create_hint(path, Path.cwd())) from error
     if version and version != found.version:
@@ -70,4 +71,4 @@ def find_target(context: Context, consul: str, version: str, path: str) -> Upgra
             f"the federation uses the {federation.chart} chart, but {path} contains the {found.kind} chart",
             hint=f"use a {federation.chart} chart, or remove the federation and create a new one: meshkit destroy",
         )
-    return upgrade_target.resolve_target(context, consul, found.version if federation.official else "", found.path)
+    return upgrade_target.resolve_target(context, consul, found.version, found.path)

@@ -74,20 +74,46 @@ class TokenSpec:
         return same and len(identities) == len(services) and not more
 
 
-def policies(*, official: bool) -> dict[str, str]:
-    """Return the rules of each policy that meshkit creates.
+@dataclass(frozen=True, kw_only=True)
+class TokenSet:
+    """The tokens that meshkit supplies for a chart, by their names in ``names.TOKENS``.
 
-    With the official chart, meshkit creates only the probe's policy, because the chart creates all other policies.
+    The management token ``bootstrap`` controls the whole federation, so only the primary's cluster gets it.
     """
-    return {name: rules for name, rules in POLICIES.items() if not official or name == "meshkit-probe"}
+
+    primary: tuple[str, ...]
+    secondary: tuple[str, ...]
+    """``primary`` and ``secondary`` are the tokens for which these clusters get a Secret."""
+    written: tuple[str, ...]
+    """The tokens that meshkit writes to Consul. The chart or the servers create the others from their Secrets."""
+
+    @property
+    def names(self) -> frozenset[str]:
+        """Return the tokens of all datacenters."""
+        return frozenset((*self.primary, *self.secondary))
+
+    @property
+    def replicates_at_once(self) -> bool:
+        """Return whether secondaries can replicate from a new primary before meshkit has written anything to it."""
+        return "replication" not in self.written
+
+    @property
+    def policies(self) -> dict[str, str]:
+        """Return the rules of each policy that the written tokens need."""
+        needed = {name for spec in self.create_specs(()) for name in spec.policies}
+        return {name: rules for name, rules in POLICIES.items() if name in needed}
+
+    def create_specs(self, datacenters: Sequence[str]) -> tuple[TokenSpec, ...]:
+        """Return the written tokens for a federation of these datacenters."""
+        return tuple(spec for spec in tokens(datacenters) if spec.name in self.written)
 
 
-def tokens(datacenters: Sequence[str], *, official: bool = False) -> tuple[TokenSpec, ...]:
-    """Return the tokens that meshkit creates. With the official chart, this is only the probe's token.
+def tokens(datacenters: Sequence[str]) -> tuple[TokenSpec, ...]:
+    """Return all tokens that meshkit can write to Consul.
 
     The management token is not included, because Consul's servers create it from their configuration.
     """
-    every = (
+    return (
         TokenSpec("agent", ("meshkit-agent",)),
         TokenSpec("dns", ("meshkit-dns",)),
         TokenSpec("mesh-gateway", ("meshkit-mesh-gateway",)),
@@ -95,7 +121,6 @@ def tokens(datacenters: Sequence[str], *, official: bool = False) -> tuple[Token
         # The last one, because secondaries delete all tokens that the primary lacks as soon as they can replicate.
         TokenSpec("replication", ("meshkit-replication",)),
     )
-    return tuple(spec for spec in every if not official or spec.name == "probe")
 
 
 def find_replication_problem(status: Mapping[str, Any]) -> str:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.consul import envoy_versions, official, versions
+from meshkit.consul import envoy_versions, versions
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pods.images import PYTHON
 
@@ -25,41 +25,9 @@ PROXY_ENVOY = f"{_ENVOY}:v{envoy_versions.FOR_PROXIES}"
 DEFAULT = "docker.io"
 Values = dict[str, Any]
 
-OF_CHART = ("imageK8S", "imageConsulDataplane")
-"""Values for images that have the same version as the official chart."""
 
 TAG = re.compile(r"(?P<prefix>v?)(?:latest|\d+(?:\.\d+)*(?:-(?:alpha|beta|rc)\.?\d+)?)(?P<variant>-.+)?")
 """A tag such as 1.22.7-ent-ubi. A pre-release such as -rc1 is part of the version, and the rest names a variant."""
-
-
-def get_light_images(federation: Federation, datacenter: Datacenter) -> Values:
-    """Return the light chart's values for images from a mirror, and for an Envoy that differs from the default."""
-    registry = federation.image_registry
-    envoy = get_envoy_image(federation, datacenter)
-    if registry:
-        return {"global": {"image": f"{registry}/{CONSUL}", "imageEnvoy": f"{registry}/{envoy}"}}
-    return {} if envoy == ENVOY else {"global": {"imageEnvoy": f"{DEFAULT}/{envoy}"}}
-
-
-def get_official_images(federation: Federation, datacenter: Datacenter) -> Values:
-    """Return the official chart's values for images from a mirror."""
-    if not federation.image_registry:
-        return {}
-    product = f"{federation.image_registry}/hashicorp"
-    version = federation.with_chart_of(datacenter).chart_version
-    return {
-        "global": {
-            "image": f"{federation.image_registry}/{get_server_image(federation, datacenter)}",
-            "imageK8S": f"{product}/consul-k8s-control-plane:{version}",
-            "imageConsulDataplane": f"{product}/consul-dataplane:{version}",
-        },
-        "telemetryCollector": {"image": f"{product}/consul-telemetry-collector:{official.COLLECTOR_VERSION}"},
-    }
-
-
-def get_server_image(federation: Federation, datacenter: Datacenter) -> str:
-    """Return the default image of Consul's servers, without its registry."""
-    return f"hashicorp/consul:{_version(federation, datacenter)}"
 
 
 def get_python_image(federation: Federation) -> str:
@@ -67,32 +35,17 @@ def get_python_image(federation: Federation) -> str:
     return f"{federation.image_registry or DEFAULT}/{PYTHON}"
 
 
-def get_probe_images(federation: Federation, datacenter: Datacenter) -> Values:
-    """Return the probe chart's values for images. With the official chart, use the datacenter's Consul version."""
-    registry = federation.image_registry or DEFAULT
-    consul = get_server_image(federation, datacenter) if federation.official else CONSUL
-    envoy = get_envoy_image(federation, datacenter)
-    chosen = {}
-    if federation.image_registry or envoy != ENVOY:
-        chosen["image"] = f"{registry}/{envoy}"
-    if federation.image_registry or federation.official:
-        chosen["imageConsul"] = f"{registry}/{consul}"
-    if federation.image_registry:
-        chosen["imagePython"] = get_python_image(federation)
-    return chosen
-
-
-def get_envoy_image(federation: Federation, datacenter: Datacenter) -> str:
-    """Return the image of Envoy that fits a datacenter's Consul version, without its registry."""
+def get_envoy_image(datacenter: Datacenter, default_consul: str) -> str:
+    """Return the image of Envoy, without its registry, for the user's image of Consul or for the default version."""
     consul = get_version(get_user_image(datacenter.values).partition("@")[0])
     if not versions.parse(consul):
-        consul = _version(federation, datacenter) if federation.official else datacenter.consul_version
+        consul = default_consul
     return f"{_ENVOY}:v{envoy_versions.choose_for_consul(consul)}"
 
 
 def get_proxy_image(federation: Federation, datacenter: Datacenter) -> str:
     """Return the image for the proxies of exposures. Prefer the user's Envoy, because nodes may reach no other."""
-    own = datacenter.probe.get("image") or _get_global(datacenter.values).get("imageEnvoy")
+    own = datacenter.probe.get("image") or get_global(datacenter.values).get("imageEnvoy")
     return str(own or f"{federation.image_registry or DEFAULT}/{PROXY_ENVOY}")
 
 
@@ -104,11 +57,6 @@ def get_envoy_version(image: str) -> str:
     name, _, tag = image.partition("@")[0].rpartition("/")[2].partition(":")
     found = re.search(r"\d{1,9}\.\d{1,9}\.\d{1,9}", tag)
     return found[0] if found and "envoy" in name else ""
-
-
-def _version(federation: Federation, datacenter: Datacenter) -> str:
-    """Return the Consul version from the last upgrade, or the official chart's default."""
-    return datacenter.consul_version or official.consul_version(federation.with_chart_of(datacenter).chart_version)
 
 
 def get_version(image: str) -> str:
@@ -146,10 +94,11 @@ def _change_tag(tag: str, wanted: str) -> str:
 
 def get_user_image(values: Mapping[str, Any]) -> str:
     """Return the Consul image from Helm values, or an empty string."""
-    return str(_get_global(values).get("image") or "")
+    return str(get_global(values).get("image") or "")
 
 
-def _get_global(values: Mapping[str, Any]) -> Mapping[str, Any]:
+def get_global(values: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return the Helm values below ``global``, or nothing if they are missing or invalid."""
     found = values.get("global")
     return found if isinstance(found, Mapping) else {}
 
@@ -157,15 +106,4 @@ def _get_global(values: Mapping[str, Any]) -> Mapping[str, Any]:
 def pin_version(values: Mapping[str, Any], wanted: str, registry: str) -> Values:
     """Return Helm values with this version of Consul's image. Use ``registry`` only if the values contain no image."""
     image = get_user_image(values) or f"{registry or DEFAULT}/hashicorp/consul"
-    return {**values, "global": {**_get_global(values), "image": replace_version(image, wanted)}}
-
-
-def follow_chart(values: Mapping[str, Any], before: str, after: str) -> Values:
-    """Return Helm values with new tags for images that had the old chart's version. Keep other tags."""
-    theirs = _get_global(values)
-    moved = {
-        key: replace_version(str(theirs[key]), after)
-        for key in OF_CHART
-        if has_version(get_version(str(theirs.get(key))), before)
-    }
-    return {**values, "global": {**theirs, **moved}} if moved else dict(values)
+    return {**values, "global": {**get_global(values), "image": replace_version(image, wanted)}}

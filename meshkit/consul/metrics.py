@@ -9,9 +9,6 @@ from meshkit.config.helm_values import merge
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter
 
-TOKEN_SECRET = "consul-metrics-token"  # noqa: S105 - the name of a Secret
-"""The Secret in which the user stores Prometheus' token for the official chart's servers."""
-
 
 def enable(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the user's values with the metrics of gateways and servers enabled, unless these values disable them."""
@@ -23,27 +20,23 @@ def enable(values: Mapping[str, Any]) -> dict[str, Any]:
     return merge({"global": {"metrics": switches}}, values)
 
 
-def create_light_values(datacenter: Datacenter) -> dict[str, Any]:
-    """Return the values that admit the same namespaces to the light chart's metrics as to the mesh probe's."""
-    namespaces = get_value(datacenter.probe, "monitoring.namespaces")
-    if namespaces is None or not _is_set(datacenter, "enabled"):
-        return {}
-    return {"networkPolicies": {"monitoringNamespaces": namespaces}}
+def create_probe_values(datacenter: Datacenter, *, server_token: str) -> dict[str, Any]:
+    """Return the values that select the mesh probe chart's PodMonitors and alerts for gateways and servers.
 
-
-def create_probe_values(datacenter: Datacenter, *, official: bool) -> dict[str, Any]:
-    """Return the values that select the mesh probe chart's PodMonitors and alerts for gateways and servers."""
-    if not _is_set(datacenter, "enabled"):
+    ``server_token`` is the Secret with Prometheus' token for the servers, or empty.
+    """
+    if not is_set(datacenter, "enabled"):
         return {}
     consul: dict[str, Any] = {
-        "gateways": _is_set(datacenter, "enableGatewayMetrics", default=True),
-        "servers": _is_set(datacenter, "enableAgentMetrics"),
+        "gateways": is_set(datacenter, "enableGatewayMetrics", default=True),
+        "servers": is_set(datacenter, "enableAgentMetrics"),
     }
-    if official:
-        consul["serverToken"] = {"secretName": TOKEN_SECRET}
+    if server_token:
+        consul["serverToken"] = {"secretName": server_token}
     return {"monitoring": {"consul": consul}}
 
 
-def _is_set(datacenter: Datacenter, key: str, *, default: bool = False) -> bool:
+def is_set(datacenter: Datacenter, key: str, *, default: bool = False) -> bool:
+    """Return whether the user has turned on a value below ``global.metrics``."""
     value = get_value(datacenter.values, f"global.metrics.{key}")
     return default if value is None else bool(value)

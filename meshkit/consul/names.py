@@ -37,7 +37,6 @@ INJECTOR_SELECTOR = "app=consul,component=connect-injector"
 MESH_SELECTOR = "app in (consul, mesh-probe)"
 """Label selectors for the pods of each component. ``MESH_SELECTOR`` matches the pods of Consul and the probe."""
 
-
 SERVER_SETTINGS = "meshkit-server-settings"
 """The ConfigMap with Consul server settings that override those of the official chart."""
 

@@ -17,9 +17,6 @@ LINUX = {OS_LABEL: "linux"}
 KEYS = ("nodeSelector", "tolerations")
 PROBE = "probe"
 
-LIGHT_PARTS = ("server", "meshGateway")
-OFFICIAL_PARTS = (*LIGHT_PARTS, "connectInject", "webhookCertManager", "global.acls")
-"""The paths in each chart's values that have a node selector and tolerations. ``global.acls`` applies to Jobs."""
 
 _KEEP_OUT = frozenset({"NoSchedule", "NoExecute"})
 
@@ -42,10 +39,10 @@ class Placement:
         return {"nodeSelector": dict(self.selector), "tolerations": list(self.tolerations)}
 
 
-def create_values(*, official: bool) -> dict[str, Any]:
-    """Return Helm values that keep Consul's pods off Windows nodes. Both charts take the selector as a string."""
+def create_values(parts: Sequence[str]) -> dict[str, Any]:
+    """Return Helm values that keep these parts off Windows nodes. Both charts take the selector as a string."""
     values: dict[str, Any] = {}
-    for part in OFFICIAL_PARTS if official else LIGHT_PARTS:
+    for part in parts:
         inner = values
         for key in part.split("."):
             inner = inner.setdefault(key, {})
@@ -64,9 +61,11 @@ def get_placement(datacenter: Datacenter, part: str) -> Placement:
     Values that only Helm can evaluate exclude no node: ignore such a selector, and tolerate all taints.
     """
     values = datacenter.probe if part == PROBE else get_value(datacenter.values, part)
-    selector, tolerations = (_parse(values.get(key)) if isinstance(values, Mapping) else None for key in KEYS)
+    if not isinstance(values, Mapping):
+        values = {}
+    selector = _parse(values.get("nodeSelector"))
+    tolerations = _parse(values.get("tolerations")) or []
     chosen = selector if isinstance(selector, Mapping) else {}
-    tolerations = tolerations or []
     is_valid = isinstance(tolerations, list) and all(isinstance(each, Mapping) for each in tolerations)
     return Placement(
         {key: value for key, value in (LINUX | dict(chosen)).items() if value is not None},

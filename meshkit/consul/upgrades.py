@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from datetime import date
 
-from meshkit.consul import official, versions
+from meshkit.consul import versions
 
 _VERSION = re.compile(r"(\d+)\.(\d+)\.(\d+)(?:-[0-9A-Za-z.]+)*")
 
@@ -70,7 +70,7 @@ def find_next_version(current: str) -> str:
     if series not in SERIES[:-1]:
         return ""
     furthest = _find_furthest(series)
-    of_charts = [each for each in map(official.consul_version, official.VERSIONS) if get_series(each) == furthest]
+    of_charts = [each for each in versions.CHART_CONSUL.values() if get_series(each) == furthest]
     return of_charts[-1] if of_charts else versions.CONSUL[furthest].latest
 
 

@@ -91,3 +91,11 @@ def parse(version: str) -> tuple[int, ...]:
 def parse_series(version: str) -> tuple[int, ...]:
     """Return the first two numbers of a version or tag."""
     return parse(version)[:2]
+
+
+def parse_release(version: str) -> tuple[int, ...]:
+    """Return the first three numbers of a version or tag, or an empty tuple if it has fewer."""
+    match parse(version):
+        case (major, minor, patch, *_):
+            return major, minor, patch
+    return ()

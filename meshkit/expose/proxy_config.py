@@ -8,9 +8,10 @@ from collections.abc import Iterable
 from dataclasses import asdict
 
 from meshkit.config import proxy_settings
-from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_PODS, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
+from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, HTTPS_PORT, SERVER_API
 from meshkit.expose.pod.names import MESH_PORT, PROXY
 from meshkit.expose.pod.view import Export, HeadlessService, Import, Json, Member, Peer
+from meshkit.federation.charts.choice import get_chart
 from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings, split_all
 from meshkit.model.federation import Datacenter, Federation
 
@@ -61,8 +62,8 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
         "limits": get_limits(federation.get_proxy_settings(place)),
         **proxy_settings.get_log_config(federation.get_proxy_settings(place)),
     }
-    if not federation.official:
-        config["gateway_pods"] = {"host": f"{GATEWAY_PODS}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}
+    if service := get_chart(federation).gateways.pods_service:
+        config["gateway_pods"] = {"host": f"{service}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}
     return {**config, "digest": hashlib.sha256(json.dumps(config).encode()).hexdigest()[:16]}
 
 

@@ -17,7 +17,7 @@ from meshkit.consul.names import DOMAIN, HTTPS_PORT, SERVER_SELECTOR
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.federation.consul_access import read_credentials
 from meshkit.federation.context import Context
-from meshkit.federation.install.server_reload import SERVER_CONTAINER
+from meshkit.federation.server_reload import SERVER_CONTAINER
 from meshkit.fleet.lost_pods import get_lost_node
 from meshkit.kubernetes import is_ready, kubectl
 from meshkit.model.federation import Datacenter

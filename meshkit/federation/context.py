@@ -9,7 +9,6 @@ from typing import ClassVar
 
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.clock import SystemClock
-from meshkit.consul.names import CONSUL_OBJECTS
 from meshkit.errors import UsageError
 from meshkit.federation.pod_rules import CONSUL_PODS, is_mesh_pod
 from meshkit.federation.state.state_directory import State
@@ -67,14 +66,6 @@ class Context(Session[Datacenter]):
     def limit_to(self, *datacenters: Datacenter) -> Context:
         """Return a context with only these datacenters. Its waits watch pods in their namespaces."""
         return replace(self, federation=replace(self.federation, datacenters=datacenters))
-
-    def watch_consul(self, *datacenters: Datacenter) -> Context:
-        """Return a context whose waits watch all pods of the official chart in these datacenters.
-
-        These pods depend on each other and on Jobs, so a wait for one pod can last because another pod can't start.
-        """
-        watched = {dc.name: CONSUL_OBJECTS for dc in datacenters}
-        return replace(self, watched=watched) if self.federation.official else self
 
 
 def find_datacenter(context: Context, name: str) -> Datacenter:

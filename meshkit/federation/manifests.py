@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul import gateway, names
+from meshkit.consul import acl, gateway, names
 from meshkit.federation.state.secrets import FederationSecrets
 from meshkit.files import formats
 from meshkit.kubernetes import MANAGED
@@ -21,13 +21,6 @@ CA_KEY_SECRET = "meshkit-ca-key"  # noqa: S105 - the name of a Secret
 LEASE = "meshkit"
 CA_COPIES = (Ref("Secret", "digits-mesh", "digits"),)
 """Secrets outside Consul's namespace that can contain the CA certificate as ``ca.crt``. Rotations update them."""
-
-SERF_WAN_PORT = 8302
-OFFICIAL_TOKENS = ("bootstrap", "replication", "probe")
-"""Tokens that meshkit creates for installations with the official chart.
-
-The chart's components use service accounts to get other tokens.
-"""
 
 
 def create_marker(federation: Federation, datacenter: Datacenter, federation_id: str, ca_fingerprint: str) -> Manifest:
@@ -43,7 +36,7 @@ def create_marker(federation: Federation, datacenter: Datacenter, federation_id:
         "ca_fingerprint": ca_fingerprint,
     }
     text = json.dumps(content, sort_keys=True)  # indenting 200 datacenters for each datacenter would take seconds
-    marker = _object("ConfigMap", FEDERATION_CONFIGMAP, datacenter) | {"data": {"federation.json": text}}
+    marker = create_object("ConfigMap", FEDERATION_CONFIGMAP, datacenter) | {"data": {"federation.json": text}}
     marker["metadata"]["annotations"] = formats.MARKER.annotations
     return marker
 
@@ -94,43 +87,11 @@ def create_gateway_service(datacenter: Datacenter, found: Manifest | None, *, ea
         spec["publishNotReadyAddresses"] = True
     if datacenter.gateway_source_ranges:
         spec["loadBalancerSourceRanges"] = list(datacenter.gateway_source_ranges)
-    service = _object("Service", names.GATEWAY_SERVICE, datacenter) | {"spec": spec}
+    service = create_object("Service", names.GATEWAY_SERVICE, datacenter) | {"spec": spec}
     annotations = gateway.service_annotations(datacenter, found)
     if annotations:
         service["metadata"]["annotations"] = annotations
     return service
-
-
-def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> Manifest:
-    """Create the ConfigMap with server settings that override those of the official chart.
-
-    - ``leave_on_terminate``: a primary that left the WAN pool can't rejoin after a restart (consul#12658).
-    - ``advertise_addr_wan``: other datacenters reject a server's new pod address for a minute or two. A single server
-      advertises the address of its ``service`` instead, which never changes.
-    """
-    config: dict[str, bool | str] = {"leave_on_terminate": False}
-    address = service["spec"].get("clusterIP") if service and datacenter.servers == 1 else None
-    if address:
-        config["advertise_addr_wan"] = address
-    return _object("ConfigMap", names.SERVER_SETTINGS, datacenter) | {"data": {"meshkit.json": json.dumps(config)}}
-
-
-def create_server_service(datacenter: Datacenter) -> Manifest:
-    """Create a Service for the servers' API, because the official chart has only a headless Service.
-
-    The mesh probe needs an address that doesn't change when pods restart. A datacenter with a single server also
-    advertises this address for WAN gossip.
-    """
-    ports = [("https", 8501, names.HTTPS_PORT), ("grpc-tls", 8503, names.OFFICIAL_GRPC_PORT)]
-    spec = {
-        "type": "ClusterIP",
-        "selector": {"app": "consul", "component": "server"},
-        "ports": [
-            *({"name": name, "protocol": "TCP", "port": port, "targetPort": target} for name, port, target in ports),
-            {"name": "serfwan-udp", "protocol": "UDP", "port": SERF_WAN_PORT, "targetPort": SERF_WAN_PORT},
-        ],
-    }
-    return _object("Service", names.SERVER_API, datacenter) | {"spec": spec}
 
 
 def create_secrets(
@@ -138,25 +99,24 @@ def create_secrets(
     ca_certificate: str,
     server: tuple[str, PrivateKey],
     held: FederationSecrets,
-    *,
-    official: bool = False,
+    tokens: acl.TokenSet,
 ) -> tuple[Manifest, ...]:
     """Create the Secrets of a datacenter. ``server`` is the servers' certificate (PEM) and key."""
     return (
         create_ca_secret(datacenter, ca_certificate),
         create_server_secret(datacenter, server),
-        *create_shared_secrets(datacenter, held, official=official),
+        *create_shared_secrets(datacenter, held, tokens),
     )
 
 
 def create_shared_secrets(
-    datacenter: Datacenter, held: FederationSecrets, *, official: bool = False
+    datacenter: Datacenter, held: FederationSecrets, tokens: acl.TokenSet
 ) -> tuple[Manifest, ...]:
     """Create the Secrets whose values belong to the whole federation: the gossip key and ACL tokens."""
-    tokens = {names.TOKENS[token]: held.tokens[token] for token in _tokens(datacenter, official=official)}
+    needed = tokens.primary if datacenter.primary else tokens.secondary
     return (
         _secret(names.GOSSIP, datacenter, {"key": held.gossip.reveal()}),
-        *(_secret(name, datacenter, {"token": token.reveal()}) for name, token in tokens.items()),
+        *(_secret(names.TOKENS[name], datacenter, {"token": held.tokens[name].reveal()}) for name in needed),
     )
 
 
@@ -171,19 +131,6 @@ def create_server_secret(datacenter: Datacenter, server: tuple[str, PrivateKey])
     return _secret(
         names.SERVER_CERT, datacenter, {"tls.crt": certificate, "tls.key": key.reveal()}, "kubernetes.io/tls"
     )
-
-
-def _tokens(datacenter: Datacenter, *, official: bool) -> tuple[str, ...]:
-    """Return the names of the tokens that a datacenter's charts need.
-
-    The bootstrap token manages the whole federation, so only the primary gets it. Secondaries use the replication
-    token. With the official chart, the primary also needs the replication token, because a Job registers this token
-    there.
-    """
-    if official:
-        return OFFICIAL_TOKENS if datacenter.primary else OFFICIAL_TOKENS[1:]
-    left_out = "replication" if datacenter.primary else "bootstrap"
-    return tuple(token for token in names.TOKENS if token != left_out)
 
 
 def needs_apply(wanted: Manifest, found: Manifest | None) -> bool:
@@ -209,9 +156,10 @@ def find_difference(wanted: Any, found: Any, path: str = "") -> str:
 
 def _secret(name: str, datacenter: Datacenter, data: Mapping[str, str], kind: str = "Opaque") -> Manifest:
     encoded = {key: base64.b64encode(value.encode()).decode() for key, value in data.items()}
-    return _object("Secret", name, datacenter) | {"type": kind, "data": encoded}
+    return create_object("Secret", name, datacenter) | {"type": kind, "data": encoded}
 
 
-def _object(kind: str, name: str, datacenter: Datacenter) -> Manifest:
+def create_object(kind: str, name: str, datacenter: Datacenter) -> Manifest:
+    """Create an empty object with meshkit's labels in a datacenter's namespace."""
     metadata = {"name": name, "namespace": datacenter.namespace, "labels": dict(MANAGED)}
     return {"apiVersion": "v1", "kind": kind, "metadata": metadata}

@@ -13,8 +13,10 @@ from meshkit.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation.config_entries import compare_and_set, resource_store
-from meshkit.federation.config_entries.compare_and_set import ConfigEntryStore
+from meshkit.federation import compare_and_set
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.compare_and_set import ConfigEntryStore
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.federation.probe_targets import latency
 from meshkit.federation.probe_targets.mesh_discovery import create_calls, create_catalog_calls
@@ -86,14 +88,14 @@ def write(context: Context, wanted: ServiceFailover) -> bool:
 
     Raise MeshkitError if another program configured failover or a redirect for the service.
     """
-    entries = resource_store.create_store(context)
+    entries = stores.create_store(context)
     service = wanted.service
     managed = _read_services(entries)
     _check_resolver(entries, service, is_managed=service in managed)
 
     def add_service(_: str, entry: Manifest | None) -> Manifest | None:
         known = failover.get_services(entry)
-        renews = not context.federation.official  # only the light chart's gateways drain
+        renews = get_chart(context.federation).gateways.can_drain
         is_current = service in known and failover.has_renewal(entry) == renews
         return entry if is_current else failover.with_services(entry, sorted({*known, service}), renews=renews)
 
@@ -109,7 +111,7 @@ def write(context: Context, wanted: ServiceFailover) -> bool:
 
 def remove(context: Context, service: str) -> bool:
     """Remove the failover settings that meshkit wrote for a service. Return False if there are none."""
-    entries = resource_store.create_store(context)
+    entries = stores.create_store(context)
     if service not in _read_services(entries):
         return False
 

@@ -27,10 +27,11 @@ def test_all_tokens_except_management_token_are_created() -> None:
     assert {spec.name for spec in tokens(["aks", "eks"])} == set(names.TOKENS) - {"bootstrap"}
 
 
-def test_official_chart_needs_only_probe_token() -> None:
-    assert [token.name for token in acl.tokens(["aks"], official=True)] == ["probe"]
-    assert list(acl.policies(official=True)) == ["meshkit-probe"]
-    assert acl.policies(official=False) == acl.POLICIES
+def test_token_set_has_only_policies_of_written_tokens() -> None:
+    chosen = acl.TokenSet(primary=("bootstrap", "probe"), secondary=("replication", "probe"), written=("probe",))
+    assert [token.name for token in chosen.create_specs(["aks"])] == ["probe"]
+    assert list(chosen.policies) == ["meshkit-probe"]
+    assert chosen.names == {"bootstrap", "replication", "probe"}
 
 
 def test_policies_match_tokens() -> None:

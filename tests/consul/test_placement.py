@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from meshkit.consul.placement import OFFICIAL_PARTS, Placement, get_placement
-from meshkit.consul.values import consul_values, schedule_values
 from meshkit.federation.mesh_yaml.build import from_arguments
+from meshkit.federation.release_values import consul_values, schedule_values
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter
 

@@ -6,7 +6,8 @@ from datetime import date
 
 import pytest
 
-from meshkit.consul import official, upgrades
+from meshkit.consul import upgrades
+from meshkit.federation.charts.official import chart_versions
 
 
 @pytest.mark.parametrize(
@@ -51,7 +52,9 @@ def test_is_version_accepts_releases_and_prereleases(text: str, is_one: bool) ->
 
 
 def test_all_tested_charts_have_known_series() -> None:
-    assert {upgrades.get_series(official.consul_version(chart)) for chart in official.VERSIONS} <= set(upgrades.SERIES)
+    assert {upgrades.get_series(chart_versions.consul_version(chart)) for chart in chart_versions.VERSIONS} <= set(
+        upgrades.SERIES
+    )
 
 
 def test_can_go_back_within_series() -> None:

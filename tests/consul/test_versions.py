@@ -12,9 +12,10 @@ import pytest
 import yaml
 
 from fakes.federation import described, officially
-from meshkit.consul import envoy_versions, images, official, upgrades, versions
-from meshkit.consul.values import consul_values, probe_values
+from meshkit.consul import envoy_versions, images, upgrades, versions
+from meshkit.federation.charts.official import chart_versions
 from meshkit.federation.install.upgrade_target import apply_target
+from meshkit.federation.release_values import consul_values, probe_values
 from meshkit.lab import images as lab_images
 from meshkit.lab import toolchain
 from meshkit.model.changes import UpgradeTarget
@@ -40,7 +41,7 @@ def test_charts_have_default_versions() -> None:
     probe = read("charts/mesh-probe/values.yaml")
     assert consul["imageEnvoy"] == probe["image"] == f"docker.io/{images.ENVOY}"
     assert consul["image"] == probe["imageConsul"] == f"docker.io/{images.CONSUL}"
-    assert read("charts/consul/Chart.yaml")["appVersion"] == official.consul_version(official.DEFAULT)
+    assert read("charts/consul/Chart.yaml")["appVersion"] == chart_versions.consul_version(chart_versions.DEFAULT)
     assert read("charts/consul/Chart.yaml")["appVersion"] == versions.DEFAULTS.consul
     assert read("charts/mesh-probe/Chart.yaml")["appVersion"] == images.get_envoy_version(images.ENVOY)
 
@@ -49,7 +50,9 @@ def test_documentation_names_current_images_and_dates() -> None:
     pages = [ROOT / "README.md", *(ROOT / "docs").rglob("*.md"), *(ROOT / "charts").rglob("*.md")]
     text = "\n".join(page.read_text("utf-8") for page in pages)
     assert set(re.findall(r"envoyproxy/envoy:v([\d.]+\d)", text)) <= {each.latest for each in versions.ENVOY.values()}
-    assert set(re.findall(r"--chart-version (\d[\d.]+\d)", text)) <= {*official.VERSIONS} - {*versions.CHART_DEFECTS}
+    assert set(re.findall(r"--chart-version (\d[\d.]+\d)", text)) <= {*chart_versions.VERSIONS} - {
+        *versions.CHART_DEFECTS
+    }
     end = versions.CONSUL[upgrades.get_series(versions.DEFAULTS.consul)].support_ends
     for page in ("README.md", "docs/limits.md"):
         assert f"Consul {versions.DEFAULTS.consul}" in (ROOT / page).read_text("utf-8")

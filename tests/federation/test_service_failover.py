@@ -11,10 +11,10 @@ from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Ref
-from meshkit.consul import resources
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
 from meshkit.federation import service_failover
+from meshkit.federation.charts.official import resources
 from meshkit.federation.probe_targets import latency
 from meshkit.model.federation import ServiceFailover
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 from functools import partial
 
 from meshkit.backends.base.consul import Consul
@@ -13,9 +12,10 @@ from meshkit.consul.config_entries import ANY, DEFAULT_DENY, Intention
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
-from meshkit.federation.config_entries import compare_and_set, resource_store
+from meshkit.federation import compare_and_set
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
-from meshkit.kubernetes import kubectl
 from meshkit.model.federation import Datacenter
 
 TASK = "intentions"
@@ -52,8 +52,8 @@ def write(context: Context, wanted: Intention) -> bool:
             "meshkit allow SOURCE DESTINATION",
         )
     consul = context.consul(context.federation.primary.name)
-    entries = resource_store.create_store(context)
-    editor = _describe_editing(context, wanted.destination)
+    entries = stores.create_store(context)
+    editor = get_chart(context.federation).config_entries.describe_editing(context.federation, wanted.destination)
     changed = compare_and_set.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
         _note_unknown(context, consul, wanted)
@@ -73,7 +73,7 @@ def remove(context: Context, source: str, destination: str) -> bool:
             "can't remove the default-deny intention, because it protects all services",
             hint="allow single services instead: meshkit allow SOURCE DESTINATION",
         )
-    entries = resource_store.create_store(context)
+    entries = stores.create_store(context)
     return compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
 
 
@@ -95,14 +95,6 @@ def _find_missing_replication(context: Context, datacenter: Datacenter, wanted: 
     consul = context.consul(datacenter.name)
     found = config_entries.intentions(consul.config_entries(config_entries.INTENTIONS))
     return "" if wanted in found else "intention not replicated from the primary yet"
-
-
-def _describe_editing(context: Context, destination: str) -> str:
-    """Return a sentence with the command that leads to a destination's intentions."""
-    if context.federation.official:
-        return f"Find its resource with: {kubectl(context.federation.primary.context)} get serviceintentions -A"
-    read = f"meshkit consul -- config read -kind service-intentions -name {shlex.quote(destination)}"
-    return f"Change the entry, and write it with meshkit consul -- config write -. Show the entry with: {read}"
 
 
 def _check_permissions(entry: Manifest | None, wanted: Intention, editor: str) -> None:

@@ -20,7 +20,8 @@ from meshkit.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.consul.intention_owners import Owner
 from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError
-from meshkit.federation.config_entries import compare_and_set, resource_store
+from meshkit.federation import compare_and_set
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
 from meshkit.federation.mesh_request import Pair
 
@@ -101,7 +102,7 @@ def allow(context: Context, pairs: Iterable[Pair], owner: Owner) -> None:
             entry = intention_owners.add_owner(entry, Intention(source, destination, "allow"), owner, now)
         return entry
 
-    compare_and_set.rewrite(resource_store.create_store(context), change, sources)
+    compare_and_set.rewrite(stores.create_store(context), change, sources)
 
 
 @contextmanager
@@ -141,7 +142,7 @@ def remove(context: Context, owner: str, *, keep: Collection[Pair] = ()) -> None
             entry, lambda source: (source, destination) not in kept, owner, now
         )
 
-    compare_and_set.rewrite(resource_store.create_store(context), change)
+    compare_and_set.rewrite(stores.create_store(context), change)
 
 
 def _remove_temporary(entries: Iterable[Manifest], *, keep_scheduled: bool) -> tuple[Manifest, ...]:

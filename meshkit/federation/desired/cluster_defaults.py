@@ -1,21 +1,19 @@
-"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer, pods and Consul version."""
+"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer and numbers of pods."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
 
-from meshkit.config.helm_values import merge
-from meshkit.consul import images
 from meshkit.consul.placement import get_placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation.cluster_features import read_features, select_features
+from meshkit.federation.cluster_features import read_features
 from meshkit.federation.context import Context
 from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
-from meshkit.model.federation import CONSUL_VERSION_LABEL, Datacenter
+from meshkit.model.federation import Datacenter
 from meshkit.platforms import platform_detection
-from meshkit.platforms.catalog import get_catalog, get_platform, list_features_with_values
+from meshkit.platforms.catalog import get_catalog
 from meshkit.platforms.platform_detection import ClusterAttributes
 
 # The default numbers of Consul servers and mesh gateways in a cluster with enough nodes.
@@ -54,36 +52,6 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
         platform=platform.key if platform else "",
         load_balancer=balancer.key if balancer else "",
     )
-
-
-def add_feature_values(context: Context, datacenter: Datacenter) -> Datacenter:
-    """Return the datacenter with the values that the official chart needs in its cluster. The user's values win."""
-    candidates = list_features_with_values(datacenter.platform)
-    try:
-        features = select_features(context.kube[datacenter.name], candidates) if candidates else []
-    except MeshkitError:
-        return datacenter
-    for feature in features:
-        datacenter = replace(datacenter, values=merge(feature.values, datacenter.values))
-    return datacenter
-
-
-def choose_consul(context: Context, datacenter: Datacenter) -> Datacenter:
-    """Return the datacenter with the Consul version of its nodes, if they can't pull the light chart's image."""
-    platform = get_platform(datacenter.platform)
-    if not platform or not platform.fixed_consul or images.get_user_image(datacenter.values):
-        return datacenter
-    try:
-        nodes = context.kube[datacenter.name].list_metadata("Node", "", selector=CONSUL_VERSION_LABEL)
-    except MeshkitError:
-        return datacenter
-    default = images.get_version(images.CONSUL)
-    version = nodes[0]["labels"][CONSUL_VERSION_LABEL] if nodes else default
-    if version == default:
-        return datacenter
-    context.observe(Note(f"using Consul {version}, because the lab has no image of {default}", datacenter.name))
-    values = images.pin_version(datacenter.values, version, context.federation.image_registry)
-    return replace(datacenter, values=values, consul_version=version)
 
 
 def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity) -> Datacenter:

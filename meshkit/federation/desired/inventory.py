@@ -12,11 +12,11 @@ from functools import partial
 from meshkit.backends.base.clock import Clock
 from meshkit.backends.base.kube import Kube
 from meshkit.config.names import datacenter_name
-from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import MeshkitError
 from meshkit.federation import markers
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.markers import Marker
-from meshkit.federation.preflight import cluster_facts, cluster_requirements, stale_resources
+from meshkit.federation.preflight import cluster_facts, cluster_requirements
 from meshkit.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import preflight
@@ -60,7 +60,8 @@ class Inventory:
         platform = catalog.get_platform(found.platform)
         chart = self.chart or (platform and platform.chart) or OFFICIAL_CHART
         alone = Federation(DEFAULT_FEDERATION, (datacenter,), chart)
-        seen = cluster_facts.observe(kube, datacenter, self.clock, official=alone.official)
+        permissions = get_chart(alone).preflight.list_permissions(self.namespace)
+        seen = cluster_facts.observe(kube, datacenter, self.clock, permissions)
         marker = seen.marker or (markers.read_marker(kube, seen.lives_in) if seen.lives_in else None)
         found = replace(found, uid=seen.uid)
         return _member(found, marker) if marker else replace(found, reason=_reason(kube, alone, seen))
@@ -77,20 +78,14 @@ def _reason(kube: Kube, alone: Federation, seen: ClusterFacts) -> str:
     """Return the first reason why the cluster can't join and the number of further reasons, or an empty string."""
     datacenter = alone.primary
     cluster = {alone.primary.name: seen}
-    left = stale_resources.read(kube, datacenter, partial(_is_installed, kube, datacenter)) if alone.official else None
     found = [
         *preflight.find_problems(cluster, State(DEFAULT_FEDERATION)),
         *cluster_requirements.find_problems(alone, cluster),
-        *(stale_resources.find_problems(left) if left else ()),
+        *get_chart(alone).preflight.find_obstacles(kube, datacenter),
     ]
     lines = [problem.text for problem in found]
     more = f" (and {len(lines) - 1} more)" if len(lines) > 1 else ""
     return f"{lines[0]}{more}" if lines else ""
-
-
-def _is_installed(kube: Kube, datacenter: Datacenter) -> bool:
-    """Return whether Consul's release exists. Read Helm's Secrets, because helm could start an interactive login."""
-    return bool(kube.list_metadata("Secret", datacenter.namespace, selector=f"owner=helm,name={CONSUL_RELEASE}"))
 
 
 def find_duplicates(found: Sequence[Candidate], known: Collection[str] = ()) -> dict[str, str]:

@@ -12,8 +12,10 @@ from dataclasses import fields, replace
 from typing import Any
 
 from meshkit.config import helm_values
-from meshkit.consul import gateway_crds, images, official
+from meshkit.consul import images
 from meshkit.errors import UsageError
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.charts.official import chart_versions, gateway_crds
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.platforms.catalog import list_features_with_values
 
@@ -32,11 +34,11 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
     comes from a file, which contains all settings of its datacenters.
     """
     if known is None or named.chart_version != known.chart_version:
-        official.refuse_defect(named.chart_version)
+        chart_versions.refuse_defect(named.chart_version)
     if known is None:
         return named
     _refuse_federation_changes(named, known, named.primary.name if given is None else (given.get("primary") or ""))
-    if known.official and named.chart_version not in ("", known.chart_version):
+    if get_chart(known).selects_consul and named.chart_version not in ("", known.chart_version):
         known = _remove_versions(known)
     before = {dc.name: dc for dc in known.datacenters}
     merged = [
@@ -121,10 +123,12 @@ def _keep_version(dc: Datacenter, like: Datacenter, known: Federation) -> Datace
             "meshkit upgrade --consul-version VERSION",
             scope=dc.name,
         )
-    own = theirs or known.official
+    values = dc.values
+    if not theirs and not get_chart(known).selects_consul:
+        values = images.pin_version(values, like.consul_version, known.image_registry)
     return replace(
         dc,
-        values=dc.values if own else images.pin_version(dc.values, like.consul_version, known.image_registry),
+        values=values,
         consul_version=like.consul_version,
         chart_version=like.chart_version,
         chart_path=like.chart_path,

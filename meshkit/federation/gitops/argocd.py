@@ -10,7 +10,6 @@ from typing import Any
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.config.helm_values import merge
-from meshkit.consul.values import Values
 from meshkit.federation.gitops.rendering import RenderedDatacenter, RenderedRelease, Repository
 from meshkit.yaml.text import dump_yaml
 
@@ -22,9 +21,6 @@ WEBHOOK_CHANGES = (
     '.webhooks[]?.namespaceSelector.matchExpressions[]? | select(.key == "kubernetes.azure.com/managedby")',
 )
 """The jq paths of fields that the chart's certificate manager and the admissions enforcer of AKS add to webhooks."""
-
-CHART_VALUES: Values = {"global": {"argocd": {"enabled": True}}}
-"""Helm values that make the Job ``server-acl-init`` a hook. Otherwise, Argo CD re-creates the completed Job forever."""
 
 
 def create_applications(rendering: RenderedDatacenter, repository: Repository) -> Iterator[Manifest]:
@@ -53,7 +49,7 @@ def create_applications(rendering: RenderedDatacenter, repository: Repository) -
 
 def create_source(release: RenderedRelease, repository: Repository) -> dict[str, Any]:
     """Return the source of a release's Application."""
-    values = merge(CHART_VALUES, release.values) if release.official else release.values
+    values = merge(release.argocd_values, release.values)
     # In ``valuesObject``, a patch of the Application would drop each null, which removes a default (argo-cd#16312).
     source = release.source
     helm = {"releaseName": release.name, "values": dump_yaml(values)}

@@ -6,23 +6,24 @@ The objects are those that ``meshkit federate --gitops`` creates. Users can also
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Manifest
-from meshkit.consul import config_entries, gateway, internal_gateway, official, resources, values
+from meshkit.consul import config_entries, gateway, internal_gateway
 from meshkit.consul.config_entries import DEFAULT_DENY
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.consul.values import Values
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.events import Note
-from meshkit.federation import manifests
+from meshkit.federation import manifests, release_values
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts, releases
 from meshkit.federation.state.secrets import TOKEN_NAMES, FederationSecrets
 from meshkit.federation.state.state_directory import State
-from meshkit.kubernetes import MANAGED
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pki import inspect
 from meshkit.pki.material import GossipKey, PrivateKey, Token
@@ -53,12 +54,12 @@ class ChartSource:
 
 @dataclass(frozen=True)
 class RenderedRelease:
-    """A Helm release. ``official`` marks releases of the official Consul chart."""
+    """A Helm release. ``argocd_values`` are further defaults that its chart needs with Argo CD."""
 
     name: str
     source: ChartSource
     values: Values
-    official: bool = False
+    argocd_values: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -143,19 +144,19 @@ def _render_datacenter(
     consul = RenderedRelease(
         CONSUL_RELEASE,
         find_consul_chart(federation),
-        values.consul_values(federation, datacenter, addresses),
-        official=federation.official,
+        release_values.consul_values(federation, datacenter, addresses),
+        argocd_values=get_chart(federation).argocd_values,
     )
     probe = RenderedRelease(
         PROBE_RELEASE,
         ChartSource(PROBE_RELEASE, local=charts.get_probe_chart()),
-        values.probe_values(federation, datacenter, probe_agent.get_archive_name()),
+        release_values.probe_values(federation, datacenter, probe_agent.get_archive_name()),
     )
     return RenderedDatacenter(
         datacenter,
         releases=(consul, probe),
         objects=tuple(_create_objects(context, datacenter, service)),
-        resources=_create_config_resources(datacenter) if federation.official and datacenter.primary else (),
+        resources=_create_config_resources(federation, datacenter) if datacenter.primary else (),
         keys=_list_secret_keys(federation, datacenter),
         secrets=create_secrets(state, federation, datacenter),
     )
@@ -169,20 +170,16 @@ def _create_objects(context: Context, datacenter: Datacenter, service: Manifest 
     yield kubernetes.create_namespace(datacenter.namespace)
     yield manifests.create_marker(context.federation, datacenter, identity.id if identity else PENDING, ca)
     yield manifests.create_gateway_service(datacenter, service)
-    if context.federation.official:
-        yield manifests.create_server_service(datacenter)
-        yield manifests.create_server_settings(datacenter, None)
+    yield from get_chart(context.federation).values.create_objects(datacenter, lambda _: None)
 
 
 def find_consul_chart(federation: Federation) -> ChartSource:
     """Return the source of the Consul chart."""
-    if federation.official and not federation.chart_path:
-        return ChartSource(
-            CONSUL_RELEASE,
-            federation.chart_repo or official.REPOSITORY,
-            federation.chart_version or official.DEFAULT,
-        )
-    return ChartSource(CONSUL_RELEASE, local=charts.get_consul_chart(federation))
+    source = get_chart(federation).source
+    if download := source.find_download(federation):
+        repository, version = download
+        return ChartSource(CONSUL_RELEASE, repository=repository, version=version)
+    return ChartSource(CONSUL_RELEASE, local=source.get_path(federation))
 
 
 def create_secrets(state: State, federation: Federation, datacenter: Datacenter) -> tuple[Manifest, ...] | None:
@@ -192,7 +189,7 @@ def create_secrets(state: State, federation: Federation, datacenter: Datacenter)
     server = state.server_certificate(datacenter.name)
     if certificate is None or held is None or server is None:
         return None
-    return manifests.create_secrets(datacenter, certificate, server, held, official=federation.official)
+    return manifests.create_secrets(datacenter, certificate, server, held, get_chart(federation).tokens)
 
 
 def _find_addresses(
@@ -217,18 +214,18 @@ def _find_addresses(
 def _list_secret_keys(federation: Federation, datacenter: Datacenter) -> dict[str, tuple[str, ...]]:
     """Return the keys of a datacenter's Secrets by name."""
     nothing = FederationSecrets(GossipKey(""), {name: Token("") for name in TOKEN_NAMES})
-    made = manifests.create_secrets(datacenter, "", ("", PrivateKey("")), nothing, official=federation.official)
+    made = manifests.create_secrets(datacenter, "", ("", PrivateKey("")), nothing, get_chart(federation).tokens)
     return {secret["metadata"]["name"]: tuple(sorted(secret["data"])) for secret in made}
 
 
-def _create_config_resources(datacenter: Datacenter) -> tuple[Manifest, ...]:
-    """Return the proxy defaults, the default-deny intention and the gateways' limits as custom resources."""
+def _create_config_resources(federation: Federation, datacenter: Datacenter) -> tuple[Manifest, ...]:
+    """Return the chart's objects for the proxy defaults, the default-deny intention and the gateways' limits."""
     entries = (
         config_entries.with_gateway_settings(None),
         config_entries.with_intention(None, DEFAULT_DENY),
         config_entries.with_gateway_limits(None),
     )
-    return tuple(resources.create_resource(entry, datacenter.namespace, MANAGED) for entry in entries)
+    return get_chart(federation).config_entries.create_manifests(datacenter, entries)
 
 
 @dataclass(frozen=True)

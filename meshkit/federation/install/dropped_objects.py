@@ -1,16 +1,15 @@
-"""List the data that Helm deletes when it upgrades the official chart, such as a CRD that the chart no longer has."""
+"""List the data that Helm deletes when it upgrades the Consul chart, such as a CRD that the chart no longer has."""
 
 from __future__ import annotations
 
 from meshkit.consul.names import CONSUL_RELEASE
+from meshkit.consul.values import PLACEHOLDER_ADDRESS
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import charts, releases
+from meshkit.federation.install import releases
 from meshkit.fleet.protected_objects import ProtectedObjects
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
-
-PLACEHOLDER_ADDRESS = "192.0.2.1"
-"""An address from RFC 5737 for a mesh gateway that has none yet. Addresses don't change which objects exist."""
 
 
 def list_deletions(context: Context) -> list[Deletion]:
@@ -18,7 +17,8 @@ def list_deletions(context: Context) -> list[Deletion]:
 
     Skip clusters with errors, which the command's steps report. No deletion is allowed in these clusters.
     """
-    if not context.federation.official or context.federation.gitops:
+    chart = get_chart(context.federation)
+    if not chart.has_crds or context.federation.gitops:
         return []
     known, _ = context.try_each(lambda dc: releases.get_gateway_address(context, dc))
     addresses = {dc.name: known.get(dc.name) or PLACEHOLDER_ADDRESS for dc in context.clusters}
@@ -29,7 +29,7 @@ def list_deletions(context: Context) -> list[Deletion]:
         if not removable:
             return []
         helm = context.helm(dc.name)
-        charts.fetch(context.federation.with_chart_of(dc), helm)
+        chart.source.download(context, dc)
         wanted = releases.create_consul_spec(context, dc, addresses)
         change = releases.find_change(context, dc, wanted)
         if change is None or change.action == "create":

@@ -10,13 +10,14 @@ from typing import Any
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.consul import gateway, values
+from meshkit.consul import gateway
 from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.federation import manifests, node_loss
+from meshkit.federation import manifests, node_loss, release_values
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import charts, hooks
+from meshkit.federation.install import charts
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent
@@ -35,13 +36,13 @@ HINT = "check that the output of meshkit render is committed, and that Argo CD, 
 def create_consul_spec(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> ReleaseSpec:
     """Return the desired state of the Consul release. ``addresses`` are the gateways' addresses by datacenter."""
     federation = context.federation.with_chart_of(datacenter)
-    rendered = values.consul_values(federation, datacenter, addresses)
-    return ReleaseSpec(CONSUL_RELEASE, charts.get_consul_chart(federation), rendered)
+    rendered = release_values.consul_values(federation, datacenter, addresses)
+    return ReleaseSpec(CONSUL_RELEASE, get_chart(federation).source.get_path(federation), rendered)
 
 
 def create_probe_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
     """Return the desired state of the probe's release."""
-    rendered = values.probe_values(
+    rendered = release_values.probe_values(
         context.federation.with_chart_of(datacenter), datacenter, probe_agent.get_archive_name()
     )
     return ReleaseSpec(PROBE_RELEASE, charts.get_probe_chart(), rendered)
@@ -76,8 +77,8 @@ def install(context: Context, task: str, datacenter: Datacenter, wanted: Release
     """Install or upgrade a release if it is not up to date. Wait for its hooks, but not for its pods."""
     try:
         start_install(context, task, datacenter, wanted)
-        if wanted.name == CONSUL_RELEASE and context.federation.official:
-            hooks.wait_for_hooks(context, task, datacenter)
+        if wanted.name == CONSUL_RELEASE:
+            get_chart(context.federation).installation.wait_for_jobs(context, task, datacenter)
     except BaseException:
         context.installs.stop(datacenter.name)
         raise
@@ -93,10 +94,10 @@ def start_install(context: Context, task: str, datacenter: Datacenter, wanted: R
     if _is_from_gitops(context, wanted):
         pending = _find_missing_objects(context, datacenter, wanted)
         context.wait(task, datacenter.name, pending, hint=HINT)
-    elif wanted.name != CONSUL_RELEASE or not context.federation.official:
+    elif wanted.name == CONSUL_RELEASE:
+        get_chart(context.federation).installation.start(context, task, datacenter, wanted)
+    else:
         helm_releases.install(context, task, datacenter, wanted)
-    elif helm_releases.find_change(context, datacenter, wanted):
-        hooks.start_install(context, task, datacenter, wanted)
 
 
 def require_servers(context: Context, datacenter: Datacenter, wanted: ReleaseSpec) -> None:

@@ -13,8 +13,8 @@ from meshkit.config.names import RULE, datacenter_name, is_valid
 from meshkit.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
 from meshkit.consul import metrics
 from meshkit.errors import UsageError
+from meshkit.federation.charts.description import ChartDescription
 from meshkit.federation.mesh_yaml import consul_chart, schema
-from meshkit.federation.mesh_yaml.consul_chart import Chart
 from meshkit.federation.mesh_yaml.schema import DatacenterSchema, FederationSchema
 from meshkit.model.federation import DEFAULT_FEDERATION, Datacenter, Federation
 from meshkit.provision import validation
@@ -238,7 +238,7 @@ def _check_datacenter(entry: Mapping[str, Any], where: Where, contexts: dict[Any
             yield Problem((*where, "values", part, key), f"can't set this Helm value: {why}")
 
 
-def _create_federation(form: FederationSchema, chart: Chart) -> Federation:
+def _create_federation(form: FederationSchema, chart: ChartDescription) -> Federation:
     primary = form.primary or next(iter(form.datacenters))
     return Federation(
         name=form.federation,

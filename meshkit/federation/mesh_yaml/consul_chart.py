@@ -1,26 +1,20 @@
-"""Find the Consul chart that the user selected.
-
-The official chart and meshkit's light chart are both named ``consul``. An annotation marks the light chart.
-"""
+"""Find the Consul chart that the user selected."""
 
 from __future__ import annotations
 
 import os
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
 from meshkit.config.problem import Problem
-from meshkit.consul import official
-from meshkit.deploy.chart_files import UnusableError, read_description
+from meshkit.deploy.chart_files import UnusableError
 from meshkit.errors import PULL_CHART
+from meshkit.federation.charts.description import ChartDescription, read_chart
+from meshkit.federation.charts.official import chart_versions
 from meshkit.model.federation import LIGHT_CHART, OFFICIAL_CHART
-
-ANNOTATION = "meshkit.dev/chart"
-"""The annotation in the light chart's Chart.yaml, with the value ``light``."""
 
 KINDS = {LIGHT_CHART: LIGHT_CHART, OFFICIAL_CHART: OFFICIAL_CHART, "official": OFFICIAL_CHART}
 """The kinds of charts by the names that users can write."""
@@ -34,20 +28,7 @@ _REPOSITORY = re.compile(
 _VERSION_HINT = "use a supported version: {}, or a later patch release"
 
 
-@dataclass(frozen=True)
-class Chart:
-    """A Consul chart. ``kind`` is ``light``, ``hashicorp`` or empty if the user chose no chart.
-
-    ``consul`` is the Consul version that a chart at a path installs, if known.
-    """
-
-    kind: str = ""
-    path: str = ""
-    version: str = ""
-    consul: str = ""
-
-
-def choose_chart(data: Mapping[str, Any], folder: Path) -> Chart:
+def choose_chart(data: Mapping[str, Any], folder: Path) -> ChartDescription:
     """Return the chart that a valid document selects."""
     chart = str(data.get("chart") or "")
     chart = find_kind(chart, folder) or chart
@@ -56,23 +37,23 @@ def choose_chart(data: Mapping[str, Any], folder: Path) -> Chart:
         return read_chart(chart, folder)
     if not chart and (version or data.get("chartRepo")):
         chart = OFFICIAL_CHART  # only the official chart has versions and repositories
-    return Chart(chart, version=version)
+    return ChartDescription(chart, version=version)
 
 
 def problems(data: Mapping[str, Any], folder: Path) -> Iterator[Problem]:
     """Yield the problems of the keys ``chart``, ``chartVersion`` and ``chartRepo``."""
     chart, version, repository = (_text(data, key) for key in ("chart", "chartVersion", "chartRepo"))
     chart = find_kind(chart, folder) or chart
-    found = Chart(chart)
+    found = ChartDescription(chart)
     if chart not in _BY_NAME:
         try:
             found = read_chart(chart, folder)
         except UnusableError as error:
             yield Problem(("chart",), str(error), create_hint(chart, folder))
             return
-        if found.kind == OFFICIAL_CHART and not official.find_known_version(found.version):
+        if found.kind == OFFICIAL_CHART and not chart_versions.find_known_version(found.version):
             text = f"{chart} contains the official chart {found.version}, which meshkit does not support"
-            yield Problem(("chart",), text, _VERSION_HINT.format(official.format_versions()))
+            yield Problem(("chart",), text, _VERSION_HINT.format(chart_versions.format_versions()))
     yield from _check_source(found, version, repository)
 
 
@@ -90,37 +71,24 @@ def create_hint(text: str, folder: Path) -> str:
             return f"use the chart {KINDS[similar[0]]}"
         if re.fullmatch(r"[\w-]+", text):
             return "use hashicorp for the official chart, or light for meshkit's small chart"
-    return f"correct the path, or download the chart: {PULL_CHART.replace('VERSION', official.DEFAULT)}"
+    return f"correct the path, or download the chart: {PULL_CHART.replace('VERSION', chart_versions.DEFAULT)}"
 
 
-def _check_source(found: Chart, version: str, repository: str) -> Iterator[Problem]:
+def _check_source(found: ChartDescription, version: str, repository: str) -> Iterator[Problem]:
     """Yield the problems of a chart's version and repository."""
     included = "can't be set for the light chart" if found.kind == LIGHT_CHART and not found.path else ""
     if version and (included or found.version not in ("", version)):
         text = included or f"{found.path} contains version {found.version}"
         yield Problem(("chartVersion",), text, "remove the chart version")
-    elif version and not official.find_known_version(version):
+    elif version and not chart_versions.find_known_version(version):
         text = f"meshkit does not support the official chart {version}"
-        yield Problem(("chartVersion",), text, _VERSION_HINT.format(official.format_versions()))
+        yield Problem(("chartVersion",), text, _VERSION_HINT.format(chart_versions.format_versions()))
     if repository and (included or found.path):
         text = included or f"can't be set for the chart in {found.path}"
         yield Problem(("chartRepo",), text, "remove the chart repository")
     elif repository and not _REPOSITORY.fullmatch(repository):
         text = "expected a URL that begins with https:// or oci:// and contains no password"
-        yield Problem(("chartRepo",), text, f"use a URL such as {official.REPOSITORY}")
-
-
-def read_chart(text: str, folder: Path) -> Chart:
-    """Read the chart at a path relative to ``folder``. Raise UnusableError if it is not a Consul chart."""
-    path, described = read_description(text, folder)
-    if not described:
-        raise UnusableError(f'expected light, hashicorp, or the directory or .tgz of a chart, not "{text}"')
-    if described["name"] != "consul":
-        raise UnusableError(f"{text} contains the chart {described['name']} instead of consul")
-    annotations = described.get("annotations")
-    light = isinstance(annotations, Mapping) and annotations.get(ANNOTATION) == LIGHT_CHART
-    version, consul = (str(described.get(key) or "") for key in ("version", "appVersion"))
-    return Chart(LIGHT_CHART if light else OFFICIAL_CHART, str(path), version, consul)
+        yield Problem(("chartRepo",), text, f"use a URL such as {chart_versions.REPOSITORY}")
 
 
 def _text(data: Mapping[str, Any], key: str) -> str:

@@ -11,7 +11,7 @@ import yaml
 
 from meshkit.config import proxy_settings
 from meshkit.config.duration import format_duration
-from meshkit.consul import official
+from meshkit.federation.charts.official import chart_versions
 from meshkit.federation.mesh_yaml.build import SETTINGS, from_arguments
 from meshkit.model.exposure import Exposure, Jwt
 from meshkit.model.federation import Datacenter, Federation
@@ -148,7 +148,7 @@ def _head(federation: Federation) -> str:
         name=_scalar(federation.name),
         primary=_scalar(primary.name),
         namespace=_scalar(primary.namespace),
-        version=official.DEFAULT,
+        version=chart_versions.DEFAULT,
         port=primary.gateway_port,
     )
 

@@ -13,13 +13,14 @@ from dataclasses import dataclass
 from functools import partial
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.consul.values import PLACEHOLDER_ADDRESS
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import CombinedError, ConflictError, ForbiddenError, MeshkitError, UnreachableError
 from meshkit.events import Note
-from meshkit.federation import manifests
+from meshkit.federation import manifests, new_namespaces
 from meshkit.federation.context import Context
 from meshkit.federation.install import releases
-from meshkit.federation.preflight import admission_objects, chart_values, network
+from meshkit.federation.preflight import admission_objects, chart_values
 from meshkit.federation.preflight.admission_objects import Workload
 from meshkit.fleet import refused_pods
 from meshkit.fleet.concurrent_calls import call_each, call_together
@@ -57,10 +58,10 @@ def plan(context: Context) -> tuple[Change, ...]:
 def act(context: Context) -> None:
     """Create the missing namespaces and test them. Raise an error with all refusals."""
     missing = _find_without_namespace(context)
-    context.each(partial(network.create_namespace, context), missing)
+    context.each(partial(new_namespaces.create_namespace, context), missing)
     if problems := find_problems(context, missing):
         error = _combine(problems, "installed nothing")
-        network.note_namespaces(context, error, missing)
+        new_namespaces.note_namespaces(context, error, missing)
         raise error
 
 
@@ -69,7 +70,7 @@ def find_problems(context: Context, datacenters: Sequence[Datacenter]) -> tuple[
     if not datacenters or _is_skipped(context):
         return ()
     known, _ = context.try_each(partial(releases.get_gateway_address, context))
-    addresses = {dc.name: known.get(dc.name) or chart_values.PLACEHOLDER_ADDRESS for dc in context.clusters}
+    addresses = {dc.name: known.get(dc.name) or PLACEHOLDER_ADDRESS for dc in context.clusters}
     found, failed = context.try_each(lambda dc: _test_datacenter(context, dc, addresses), datacenters)
     return (*failed.values(), *(problem for problems in found.values() for problem in problems))
 

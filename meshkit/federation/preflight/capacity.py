@@ -16,8 +16,9 @@ from kubernetes.utils import quantity as kubernetes_quantity
 from meshkit.backends.base.kube import Kube, Ref
 from meshkit.consul import placement
 from meshkit.consul.placement import OS_LABEL, Placement
-from meshkit.consul.values import count_injectors
 from meshkit.errors import ForbiddenError
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.charts.interface import Pods
 from meshkit.kubernetes import Manifest, get_value
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.platforms.catalog import get_catalog
@@ -27,14 +28,6 @@ NODE_FIELDS = ("metadata.name", "metadata.labels", "spec", "status.allocatable")
 
 AUTOSCALER_STATUS = Ref("ConfigMap", "cluster-autoscaler-status", "kube-system")
 
-LIGHT = {"server": ("100m", "200Mi"), "meshGateway": ("100m", "128Mi")}
-OFFICIAL = {
-    "server": ("100m", "200Mi"),
-    "meshGateway": ("100m", "100Mi"),
-    "connectInject": ("50m", "200Mi"),
-    "webhookCertManager": ("100m", "50Mi"),
-}
-"""Default CPU and memory requests of each chart, by the key in its values. OFFICIAL is for versions 1.9 and 2.0."""
 
 PROBE = ("60m", "160Mi")
 """The total CPU and memory requests of the containers in charts/mesh-probe."""
@@ -99,20 +92,20 @@ def allow_for_autoscaler(kube: Kube, capacity: Capacity) -> Capacity:
 
 def list_pod_requests(federation: Federation, datacenter: Datacenter) -> tuple[PodRequests, ...]:
     """Return the requests of all pods that ``federate`` installs in a datacenter."""
-    requests = OFFICIAL if federation.official else LIGHT
-    counts = {
-        "server": datacenter.servers,
-        "meshGateway": datacenter.gateways,
-        "connectInject": count_injectors(datacenter),
-    }
+    chart = get_chart(federation)
     parts = [
-        _read_requests(part, counts.get(part, 1), usual, datacenter, federation) for part, usual in requests.items()
+        _read_requests(chart.pods, datacenter, part, count)
+        for part, count in chart.values.count_pods(datacenter).items()
     ]
-    cpu, memory = map(parse_quantity, PROBE)
-    return (
-        *parts,
-        PodRequests("probe", 1, cpu, memory, placement=placement.get_placement(datacenter, placement.PROBE)),
+    cpu, memory = PROBE
+    probe = PodRequests(
+        "probe",
+        count=1,
+        cpu=parse_quantity(cpu),
+        memory=parse_quantity(memory),
+        placement=placement.get_placement(datacenter, placement.PROBE),
     )
+    return (*parts, probe)
 
 
 def parse_quantity(quantity: Any) -> float:
@@ -123,14 +116,17 @@ def parse_quantity(quantity: Any) -> float:
         return 0.0
 
 
-def _read_requests(
-    part: str, count: int, usual: tuple[str, str], datacenter: Datacenter, federation: Federation
-) -> PodRequests:
-    requests = dict(zip(("cpu", "memory"), usual, strict=True)) | _get_mapping(datacenter, f"{part}.resources.requests")
-    spread = federation.official and part == "server" and "affinity" not in _get_mapping(datacenter, part)
-    cpu = parse_quantity(requests["cpu"])
-    memory = parse_quantity(requests["memory"])
-    return PodRequests(part, count, cpu, memory, spread, placement.get_placement(datacenter, part))
+def _read_requests(pods: Pods, datacenter: Datacenter, part: str, count: int) -> PodRequests:
+    cpu, memory = pods.requests[part]
+    requests = {"cpu": cpu, "memory": memory} | _get_mapping(datacenter, f"{part}.resources.requests")
+    return PodRequests(
+        part,
+        count=count,
+        cpu=parse_quantity(requests["cpu"]),
+        memory=parse_quantity(requests["memory"]),
+        spread=part in pods.spread_parts and "affinity" not in _get_mapping(datacenter, part),
+        placement=placement.get_placement(datacenter, part),
+    )
 
 
 def _get_mapping(datacenter: Datacenter, path: str) -> dict[str, Any]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -11,8 +11,8 @@ from meshkit.backends.base.kube import Kube, Manifest, Permission, Ref
 from meshkit.consul import gateway
 from meshkit.consul.images import get_server_version
 from meshkit.consul.names import GATEWAY_SERVICE, SERVER_SELECTOR
-from meshkit.consul.resources import GROUP
 from meshkit.errors import ForbiddenError
+from meshkit.federation.charts.parts import VERBS
 from meshkit.federation.cluster_features import read_features
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker, read_marker
@@ -35,14 +35,10 @@ SERVICE_FIELDS = (
 """The fields of Services that preflight reads. Whole Services need much memory in large clusters."""
 
 REVIEWS_AT_ONCE = 16
-VERBS = ("get", "list", "create", "patch", "delete")
 
 
-def get_required_permissions(namespace: str, *, official: bool = False) -> tuple[Permission, ...]:
-    """Return the permissions that ``federate``, ``leave`` and ``destroy`` need.
-
-    The official chart also needs permissions for the whole cluster.
-    """
+def get_required_permissions(namespace: str) -> tuple[Permission, ...]:
+    """Return the permissions that ``federate``, ``leave`` and ``destroy`` need with every chart."""
     inside = {
         "": ("secrets", "configmaps", "services", "serviceaccounts"),
         "apps": ("statefulsets", "deployments"),
@@ -74,20 +70,7 @@ def get_required_permissions(namespace: str, *, official: bool = False) -> tuple
         Permission("list", "storageclasses", "storage.k8s.io"),
         Permission("list", "statefulsets", "apps"),
     ]
-    return (*wanted, *(_for_official_chart(namespace) if official else ()))
-
-
-def _for_official_chart(namespace: str) -> Iterator[Permission]:
-    everywhere = {
-        "apiextensions.k8s.io": ("customresourcedefinitions",),
-        "admissionregistration.k8s.io": ("mutatingwebhookconfigurations", "validatingwebhookconfigurations"),
-        "rbac.authorization.k8s.io": ("clusterroles", "clusterrolebindings"),
-        GROUP: ("*",),  # destroy deletes all custom resources before the release
-    }
-    for group, resources in everywhere.items():
-        for resource in resources:
-            yield from (Permission(verb, resource, group) for verb in VERBS)
-    yield from (Permission(verb, "jobs", "batch", namespace) for verb in VERBS)
+    return tuple(wanted)
 
 
 @dataclass(frozen=True)
@@ -132,12 +115,12 @@ class ClusterFacts:
     marker: Marker | None = None
 
 
-def observe(kube: Kube, datacenter: Datacenter, clock: Clock, *, official: bool = False) -> ClusterFacts:
-    """Read the state of a cluster."""
+def observe(kube: Kube, datacenter: Datacenter, clock: Clock, for_chart: Sequence[Permission] = ()) -> ClusterFacts:
+    """Read the state of a cluster. ``for_chart`` are the further permissions that the federation's chart needs."""
     version = kube.version()
     skew = (kube.clock() - clock.now()).total_seconds()
     namespace = datacenter.namespace
-    refused = _find_missing_permissions(kube, get_required_permissions(namespace, official=official))
+    refused = _find_missing_permissions(kube, (*get_required_permissions(namespace), *for_chart))
     unreadable = {p.resource for p in refused if p.verb in ("get", "list")}
     readable = not unreadable & {"namespaces", "configmaps", "storageclasses", "statefulsets", "services", "nodes"}
     system = None if "namespaces" in unreadable else kube.get(Ref("Namespace", "kube-system"))

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from meshkit.consul import internal_gateway, official, placement
+from meshkit.consul import internal_gateway, placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.preflight import capacity
 from meshkit.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.kubernetes import kubectl
@@ -33,7 +34,7 @@ def find_problems(federation: Federation, seen: Mapping[str, ClusterFacts]) -> I
             yield from _check_node_count(federation, datacenter, cluster)
             if problem := internal_gateway.find_problem(datacenter, exists=cluster.keeps_load_balancer):
                 yield problem
-            yield from _check_platform_permissions(federation, datacenter, cluster)
+            yield from get_chart(federation).preflight.check_platform_permissions(datacenter, cluster.platform_refused)
 
 
 def create_notes(federation: Federation, seen: Mapping[str, ClusterFacts]) -> Iterator[Note]:
@@ -44,12 +45,7 @@ def create_notes(federation: Federation, seen: Mapping[str, ClusterFacts]) -> It
             yield from _note_large_share(federation, datacenter, cluster)
             yield from _note_missing_load_balancer(datacenter, cluster)
             yield from _note_used_port(datacenter, cluster)
-            chart = federation.with_chart_of(datacenter).chart_version
-            if federation.official and (why := official.explain_unlisted_kubernetes(chart, cluster.version)):
-                yield Note(why, datacenter.name)
-            found = get_platform(datacenter.platform)
-            if found and found.light_chart and not federation.official:
-                yield Note(found.light_chart.replace("NAMESPACE", datacenter.namespace), datacenter.name)
+            yield from get_chart(federation).preflight.create_notes(federation, datacenter, cluster.version)
 
 
 def find_storage_hint(cluster: ClusterFacts) -> str:
@@ -71,7 +67,7 @@ def _check_placement(federation: Federation, datacenter: Datacenter, cluster: Cl
     """Yield one error for all pods that no node accepts, because of its taints or the pods' node selectors."""
     if cluster.capacity.autoscaled:
         return
-    parts = (*(placement.OFFICIAL_PARTS if federation.official else placement.LIGHT_PARTS), placement.PROBE)
+    parts = (*get_chart(federation).pods.placed_parts, placement.PROBE)
     refused = [part for part in parts if not cluster.capacity.find_nodes(placement.get_placement(datacenter, part))]
     if not refused:
         return
@@ -112,19 +108,6 @@ def _check_node_count(federation: Federation, datacenter: Datacenter, cluster: C
                 hint=f"add nodes{fewer}. To allow several servers on one node, set values.server.affinity: null",
                 scope=datacenter.name,
             )
-
-
-def _check_platform_permissions(
-    federation: Federation, datacenter: Datacenter, cluster: ClusterFacts
-) -> Iterator[MeshkitError]:
-    if federation.official and cluster.platform_refused:
-        named = ", ".join(cluster.platform_refused)
-        yield MeshkitError(
-            f"no permission to create {named}, which the official chart needs on {get_title(datacenter.platform)}",
-            hint="log in as a cluster administrator, then check the permission: "
-            f"{kubectl(datacenter.context)} auth can-i create {cluster.platform_refused[0]}",
-            scope=datacenter.name,
-        )
 
 
 def _note_large_share(federation: Federation, datacenter: Datacenter, cluster: ClusterFacts) -> Iterator[Note]:

@@ -8,7 +8,6 @@ from copy import deepcopy
 
 from meshkit.consul.intention_owners import SCHEDULE, Owner
 from meshkit.consul.names import SERVER_API
-from meshkit.consul.values import schedule_values
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
@@ -16,6 +15,7 @@ from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.probe_targets import targets
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
+from meshkit.federation.release_values import schedule_values
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent, schedules

@@ -9,12 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.consul.names import auth_method
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
 from meshkit.federation import runner
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import charts
 from meshkit.federation.markers import read_marker
 from meshkit.federation.removal import teardown
 from meshkit.federation.rotation import catalog, gossip_key, tokens
@@ -79,8 +78,9 @@ def remove_from_federation(
             hint=f"run the command on the machine with the directory, or copy the directory to {state.path}",
         )
     remaining = tuple(dc for dc in context.federation.datacenters if dc not in plan.datacenters)
-    for dc in remaining if context.federation.official else ():
-        charts.fetch(context.federation.with_chart_of(dc), context.helm(dc.name))  # before anything is deleted
+    chart = get_chart(context.federation)
+    for dc in remaining:
+        chart.source.download(context, dc)  # before anything is deleted
     if not unreachable:
         alternative = f"meshkit leave {' '.join(plan.names)} --unreachable"
         teardown.remove_datacenters(context, plan.datacenters, lambda _: alternative, remove_users)
@@ -91,8 +91,8 @@ def remove_from_federation(
     try:
         # The step trust also saves the smaller federation.
         runner.run(smaller, [step for step in STEPS if step.name != "preflight"])
-        for name in plan.names if context.federation.official else ():
-            context.consul(context.federation.primary.name).delete_auth_method(auth_method(name))
+        for name in plan.names:
+            chart.removal.revoke_logins(context, name)
         if not keep_secrets:
             _replace_secrets(smaller)
     except MeshkitError:

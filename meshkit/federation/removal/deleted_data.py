@@ -9,8 +9,8 @@ from functools import partial
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
 from meshkit.deploy import helm_releases
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import uninstall
 from meshkit.fleet import deletion_plans, namespaces
 from meshkit.fleet.protected_objects import CLAIM, is_own_secret
 from meshkit.kubernetes import MANAGED_SELECTOR
@@ -43,8 +43,7 @@ def list_secrets(context: Context, dc: Datacenter) -> list[Ref]:
 def _find_deletions(context: Context, dc: Datacenter) -> Iterator[Deletion]:
     for ref in list_claims(context, dc):
         yield Deletion(dc.name, CLAIM, ref.name, ref.namespace, why="Consul's data")
-    if context.federation.official:
-        yield from uninstall.list_deletions(context, dc)
+    yield from get_chart(context.federation).removal.list_deletions(context, dc)
     for release in RELEASES:
         # The settings for a new installation go with the datacenter.
         yield from (replace(each, is_final=True) for each in helm_releases.plan_uninstall(context, dc, release))

@@ -10,13 +10,12 @@ from functools import partial
 from typing import TypeVar
 
 from meshkit.backends.base.kube import Ref
-from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, INJECTOR, PROBE, SERVERS
+from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE, PROBE, SERVERS
 from meshkit.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.events import Note
-from meshkit.federation import markers
+from meshkit.federation import components, markers
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import workloads
-from meshkit.federation.install.uninstall import WEBHOOKS
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.removal import teardown
 from meshkit.fleet.concurrent_calls import call_all
@@ -54,7 +53,7 @@ def report_installation(context: Context) -> Iterator[None]:
     except MeshkitError as error:
 
         def is_unfinished(dc: Datacenter) -> bool:
-            is_complete = dc.name in members and workloads.has_object(context, dc, "Deployment", PROBE)
+            is_complete = dc.name in members and components.has_object(context, dc, "Deployment", PROBE)
             return not is_complete and not _is_adopted(context, dc)
 
         found = _read_all(is_unfinished, _get_members(context), error)
@@ -143,6 +142,6 @@ def _describe(context: Context, dc: Datacenter) -> str:
     counts = Counter(name.partition("/")[0] for name in objects)
     parts += (f"{counts[kind]} {noun}{'s' * (counts[kind] > 1)}" for kind, noun in NOUNS.items() if counts[kind])
     text = f"{', '.join(parts)} in namespace {dc.namespace}"
-    if context.federation.official and kube.get(Ref(WEBHOOKS[0], INJECTOR)):
-        text += ", and the chart's CRDs and webhooks. Pods that ask for a sidecar start only while the injector runs"
+    if outside := get_chart(context.federation).removal.describe_cluster_objects(kube):
+        text += f", and {outside}"
     return text

@@ -14,10 +14,9 @@ from meshkit.consul.names import CONSUL_RELEASE, SERVER_SELECTOR
 from meshkit.deploy import helm_releases
 from meshkit.errors import MeshkitError
 from meshkit.federation import markers
+from meshkit.federation.charts.official import removal, stale_resources
 from meshkit.federation.context import Context
-from meshkit.federation.install import uninstall
 from meshkit.federation.markers import Marker
-from meshkit.federation.preflight import stale_resources
 from meshkit.model.federation import Datacenter
 
 MAX_NAMES = 3
@@ -63,7 +62,7 @@ def _check_unmarked(context: Context, dc: Datacenter, alternative: str) -> None:
         mark = f"mark this Consul if it belongs to the federation: {command}. Otherwise " if federation.gitops else ""
         raise MeshkitError(
             f"the cluster has a Consul installation without a marker of federation {federation.name}: "
-            f"{uninstall.format_names(found, MAX_NAMES)}",
+            f"{removal.format_names(found, MAX_NAMES)}",
             hint=f"{mark}leave the cluster unchanged: {alternative}",
             scope=dc.name,
         )

@@ -23,9 +23,9 @@ from meshkit.consul.names import (
 from meshkit.deploy import helm_releases
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.events import Finished, Note, Progress, Started
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.dns import forwarding, forwarding_state
-from meshkit.federation.install import uninstall
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP, LEASE
 from meshkit.federation.removal import deleted_data, ownership
 from meshkit.fleet import namespaces
@@ -110,10 +110,11 @@ def remove_datacenters(
             raise error
 
     errors = context.each(lambda dc: run(check, dc, UnreachableError), datacenters)
-    uninstall.check_gateway_classes(context, datacenters)
-    if context.federation.official:
+    chart = get_chart(context.federation)
+    chart.removal.check_crds(context, datacenters)
+    if chart.has_crds:
         reachable = [dc for dc in datacenters if not errors[dc.name]]
-        delete = partial(uninstall.delete_custom_resources, has_primary=has_primary(context, reachable))
+        delete = partial(chart.removal.delete_custom_resources, has_primary=has_primary(context, reachable))
         errors |= context.each(lambda dc: run(delete, dc), reachable)
     context.each(finish, datacenters)
 
@@ -164,8 +165,7 @@ def _remove_datacenter(context: Context, dc: Datacenter) -> None:
     for release in deleted_data.RELEASES:
         context.observe(Progress(TASK, f"uninstalling Helm release {release}", dc.name))
         helm_releases.uninstall(context, dc, release, hooks=False)
-    if context.federation.official:
-        uninstall.delete_remaining(context, dc)
+    get_chart(context.federation).removal.delete_remaining(context, dc)
     for ref in (*deleted_data.list_claims(context, dc), *deleted_data.list_secrets(context, dc)):
         kube.delete(ref)
     for kind, selector in (("Service", MANAGED_SELECTOR), ("ConfigMap", PROBES_OBJECTS)):
@@ -189,8 +189,7 @@ def _describe_gitops_workloads(context: Context, dc: Datacenter) -> str:
 
 def _describe_leftovers(context: Context, dc: Datacenter) -> str:
     left = [name for name in find_leftovers(context, dc) if name != f"configmap/{FEDERATION_CONFIGMAP}"]
-    if context.federation.official:
-        left += uninstall.find_leftovers(context.kube[dc.name], dc)
+    left += get_chart(context.federation).removal.find_leftovers(context.kube[dc.name], dc)
     return f"not deleted yet: {', '.join(left)}" if left else ""
 
 

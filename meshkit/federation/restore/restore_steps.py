@@ -14,13 +14,13 @@ from meshkit.backends.base.kube import Ref
 from meshkit.config import helm_values
 from meshkit.consul.names import GATEWAY, PROBE, SERVERS
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
-from meshkit.federation import manifests
+from meshkit.federation import components, manifests
 from meshkit.federation.backup.archive import Backup
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.charts.parts import RestoreActions
 from meshkit.federation.context import Context
 from meshkit.federation.install import releases, workloads
-from meshkit.federation.restore import official_chart
 from meshkit.federation.rotation.tokens import delete_tokens
 from meshkit.federation.runner import STEPS
 from meshkit.federation.shared_state import read_secrets
@@ -39,25 +39,33 @@ def create_steps(federation: Federation, name: str, backup: Backup) -> tuple[Ste
     datacenter = next(dc for dc in federation.datacenters if dc.name == name)
     servers = Change("create", "Consul servers", name)
     data = Change("replace", "all data in Consul", name)
-    logins = tuple(Change("update", "injector and gateways, which restart", dc.name) for dc in federation.secondaries)
-    needs_logins = federation.official and datacenter.primary
-    check = Step("gitops", "", _require_closed_gateway, lambda _: None, 1, is_independent=True)
+    chart = get_chart(federation)
+    actions = RestoreActions(create_release=_create_spec, restart_clients=_restart_clients)
+    checks = []
+    if federation.gitops and _needs_closed_gateway(federation, datacenter):
+        checks.append(Step("gitops", "", _require_closed_gateway, lambda _: None, 1, is_independent=True))
+    restore = partial(_restore, datacenter, backup, actions)
     return (
-        *([check] * (needs_logins and federation.gitops)),
+        *checks,
         *(step for step in STEPS if step.name in BEFORE),
         Step("servers", f"installed Consul in {name}", lambda _: (servers,), partial(_install, datacenter), 15),
-        Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), partial(_restore, datacenter, backup), 5),
+        Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, 5),
         *(step for step in STEPS if step.name == datacenters.TASK),
-        *([Step("logins", "secondaries logged in to the primary", lambda _: logins, _log_in, 60)] * needs_logins),
+        *chart.restore.create_steps(federation, datacenter, actions),
         *(step for step in STEPS if step.name not in {*BEFORE, datacenters.TASK}),
     )
+
+
+def _needs_closed_gateway(federation: Federation, datacenter: Datacenter) -> bool:
+    """Return whether only a missing mesh gateway keeps the secondaries from replicating an empty datacenter."""
+    return datacenter.primary and get_chart(federation).tokens.replicates_at_once
 
 
 def _require_closed_gateway(context: Context) -> tuple[Change, ...]:
     """Raise MeshkitError if GitOps would give a new primary a mesh gateway while the primary is empty."""
     primary = context.federation.primary
-    is_new = not workloads.has_object(context, primary, "Secret", manifests.STATE_SECRET)
-    if is_new or not workloads.has_object(context, primary, "StatefulSet", SERVERS):
+    is_new = not components.has_object(context, primary, "Secret", manifests.STATE_SECRET)
+    if is_new or not components.has_object(context, primary, "StatefulSet", SERVERS):
         gateway = context.kube[primary.name].get(Ref("Deployment", GATEWAY, primary.namespace))
         if gateway is None or gateway["spec"]["replicas"]:
             raise MeshkitError(
@@ -71,48 +79,37 @@ def _require_closed_gateway(context: Context) -> tuple[Change, ...]:
 
 def _install(datacenter: Datacenter, context: Context) -> None:
     wanted = _create_spec(context, datacenter)
-    if not (context.federation.official and datacenter.primary):
+    if not _needs_closed_gateway(context.federation, datacenter):
         releases.install(context, TASK, datacenter, wanted)
-    elif not workloads.has_object(context, datacenter, "StatefulSet", SERVERS):
+    elif not components.has_object(context, datacenter, "StatefulSet", SERVERS):
         closed = replace(wanted, values=helm_values.merge(wanted.values, {"meshGateway": {"replicas": 0}}))
         releases.install(context, TASK, datacenter, closed)
-    workloads.wait_until_ready(context, TASK, datacenter, workloads.SERVERS)
+    workloads.wait_until_ready(context, TASK, datacenter, components.SERVERS)
 
 
-def _restore(datacenter: Datacenter, backup: Backup, context: Context) -> None:
-    reason = f"restore at {context.clock.now().isoformat()}"
-    official = context.federation.official
+def _restore(datacenter: Datacenter, backup: Backup, actions: RestoreActions, context: Context) -> None:
+    reason = _create_reason(context)
+    chart = get_chart(context.federation)
     if datacenter.primary and "bootstrap" in read_secrets(context).retired:
         # The servers create the management token that they read when they started, and the backup may lack it.
-        workloads.restart(context, TASK, datacenter, workloads.SERVERS, f"before {reason}")
+        workloads.restart(context, TASK, datacenter, components.SERVERS, f"before {reason}")
     _load_snapshot(context, datacenter, backup)
-    entries = official_chart.read_entries(context) if official and datacenter.primary else {}
-    logins = official_chart.list_logins(context, datacenter) if official else ()
-    if official:
-        official_chart.deregister_missing_pods(context, datacenter)
-    # Servers keep the old CA of the mesh in memory, and would reject requests for certificates for 10 minutes.
-    workloads.restart(context, TASK, datacenter, workloads.SERVERS, reason)
-    if official:
-        official_chart.log_in(context, datacenter, _create_spec(context, datacenter), logins)
-        official_chart.reset_resources(context, entries)
-        official_chart.report_pods_without_token(context, datacenter, backup)
-    if workloads.has_object(context, datacenter, "Deployment", PROBE):
+    with chart.restore.adapt_data(context, datacenter, backup.created_at, actions):
+        # Servers keep the old CA of the mesh in memory, and would reject requests for certificates for 10 minutes.
+        workloads.restart(context, TASK, datacenter, components.SERVERS, reason)
+    if components.has_object(context, datacenter, "Deployment", PROBE):
         # These pods register their address when they start, and the backup can contain older addresses.
-        for workload in (workloads.PROBES,) if official else (workloads.GATEWAYS, workloads.PROBES):
+        for workload in chart.pods.restarted_after_restore:
             workloads.restart(context, TASK, datacenter, workload, reason)
 
 
 def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> None:
-    has_logins = context.federation.official and datacenter.primary
     # A secondary receives the management token from the primary, also after the restore if the backup has an older one.
     context.wait(TASK, datacenter.name, lambda: settings.find_blocker(context, datacenter))
-    current = official_chart.read_current_logins(context) if has_logins else ()
-    consul = context.consul(datacenter.name)
-    consul.restore_snapshot(backup.snapshots[datacenter.name])
-    context.wait(TASK, datacenter.name, lambda: settings.find_blocker(context, datacenter))
-    if has_logins:
-        official_chart.keep_logins(context, current)
-        official_chart.revoke_old_access(context, backup)
+    with get_chart(context.federation).restore.keep_access(context, datacenter, backup.identity.federation):
+        consul = context.consul(datacenter.name)
+        consul.restore_snapshot(backup.snapshots[datacenter.name])
+        context.wait(TASK, datacenter.name, lambda: settings.find_blocker(context, datacenter))
     servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
     for number in range(servers["spec"]["replicas"] if servers else 0):
         # Consul rejects servers whose name is registered with another ID. After the restart, they register themselves.
@@ -123,14 +120,12 @@ def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> 
         _revoke_replaced_tokens(context, backup)
 
 
-def _log_in(context: Context) -> None:
-    """Give the pods of the secondaries new tokens, because the primary stores their tokens and auth methods."""
+def _restart_clients(context: Context, datacenter: Datacenter) -> None:
+    workloads.restart_clients(context, TASK, datacenter, _create_reason(context))
 
-    def log_in(dc: Datacenter) -> None:
-        official_chart.log_in(context, dc, specs[dc.name], official_chart.list_logins(context, dc))
 
-    specs = {dc.name: _create_spec(context, dc) for dc in context.federation.secondaries}
-    roll_out(context, log_in, context.federation.secondaries, keep_going=True)
+def _create_reason(context: Context) -> str:
+    return f"restore at {context.clock.now().isoformat()}"
 
 
 def _create_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:

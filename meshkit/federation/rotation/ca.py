@@ -4,7 +4,7 @@ All datacenters trust the new CA before the first server uses a certificate from
 servers have new certificates. The rotation doesn't need the old CA's key, so the rotation also works if the old key was
 lost.
 
-With the official chart, pods read the CA only when they start. The rotation restarts the chart's own pods, and stops
+If the chart's pods read the CA only when they start, the rotation restarts the chart's own pods. It then stops
 until the user has restarted the pods of applications.
 """
 
@@ -17,10 +17,11 @@ from meshkit.backends.base.kube import Ref
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation import manifests, shared_state
+from meshkit.federation import manifests, server_reload, shared_state
 from meshkit.federation.backup.create import STEP as BACKUP
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import application_pods, server_reload, workloads
+from meshkit.federation.install import workloads
 from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.federation.rotation import certificates
 from meshkit.federation.rotation.replacement import CHECK
@@ -28,7 +29,7 @@ from meshkit.federation.steps.certificates import read_time
 from meshkit.fleet.protected_objects import is_own_secret
 from meshkit.fleet.steps import Step
 from meshkit.model.changes import Change
-from meshkit.model.federation import Datacenter
+from meshkit.model.federation import Datacenter, Federation
 from meshkit.pki import inspect, profiles
 from meshkit.pki.authority import Authority
 
@@ -76,33 +77,28 @@ def _create(context: Context) -> None:
 
 
 def _restart(context: Context, trusted: str = "") -> None:
-    """Restart the official chart's pods, unless they already have these CA certificates (default: the saved ones)."""
+    """Restart the chart's pods, unless they already have these CA certificates (default: the saved ones)."""
     found = inspect.inspect_all(trusted or context.state.ca_certificate() or "")
     reason = " ".join(certificate.fingerprint for certificate in found)
     roll_out(context, lambda dc: workloads.restart_clients(context, TASK, dc, reason), keep_going=True)
 
 
 def _plan_applications(context: Context) -> tuple[Change, ...]:
-    """Return the pods that lack the new CA. Before it exists, these are all pods."""
-    find = application_pods.find_without_new_ca if _is_created(context) else application_pods.list_pods
-    return tuple(
-        Change("await", f"restart of pod {pod.name}", pod.datacenter.name, "restart it when the command stops")
-        for pod in find(context, context.federation.datacenters)
-    )
+    return get_chart(context.federation).application_pods.plan_restarts(context, has_new_ca=_is_created(context))
 
 
 def _check_applications(context: Context) -> None:
-    application_pods.require_new_ca(context, context.federation.datacenters)
+    get_chart(context.federation).application_pods.require_new_ca(context, context.federation.datacenters)
 
 
 def _revoke(context: Context) -> None:
     authority = context.state.authority()
     assert authority  # noqa: S101 - the step before has used it
     _distribute(context, authority.certificate_pem)
-    if context.federation.official:
+    chart = get_chart(context.federation)
+    if not chart.pods.reload_ca:
         _restart(context, authority.certificate_pem)
-        if application_pods.list_pods(context, context.federation.datacenters):
-            context.observe(Note("the pods of applications also trust the old CA until their next restart"))
+        chart.application_pods.report_old_ca(context)
     context.state.save_authority(authority)
     shared_state.publish_everywhere(context)
     primary = context.federation.primary
@@ -133,7 +129,7 @@ TRUST = Step("trust", "all datacenters trust a new CA", _plan, _create, 5)
 REVOKE = Step("revoke", "revoked the old CA", lambda _: (Change("delete", "old CA"),), _revoke, 5)
 RESTART = Change("update", "injectors and gateways, which restart one after the other")
 STEPS = (CHECK, BACKUP, TRUST, certificates.REPLACE, REVOKE)
-OFFICIAL_STEPS = (
+STEPS_WITH_RESTARTS = (
     CHECK,
     BACKUP,
     replace(TRUST, plan=_plan_with_key),
@@ -142,4 +138,11 @@ OFFICIAL_STEPS = (
     certificates.REPLACE,
     replace(REVOKE, expected_s=60),
 )
-LOST_KEY_STEPS = tuple(TRUST if step.name == TRUST.name else step for step in OFFICIAL_STEPS)
+LOST_KEY_STEPS = tuple(TRUST if step.name == TRUST.name else step for step in STEPS_WITH_RESTARTS)
+
+
+def get_steps(federation: Federation, *, is_key_lost: bool) -> tuple[Step[Context], ...]:
+    """Return the steps for the federation's chart. With ``is_key_lost``, an unfinished rotation starts again."""
+    if get_chart(federation).pods.reload_ca:
+        return STEPS
+    return LOST_KEY_STEPS if is_key_lost else STEPS_WITH_RESTARTS

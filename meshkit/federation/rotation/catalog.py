@@ -31,8 +31,7 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
 
     All rotations share the first check and the backup.
     """
-    official = ca.LOST_KEY_STEPS if is_key_lost else ca.OFFICIAL_STEPS
-    rotations = {**ROTATIONS, "ca": official} if federation.official else ROTATIONS
+    rotations = {**ROTATIONS, "ca": ca.get_steps(federation, is_key_lost=is_key_lost)}
     # The rotation of the CA also replaces the certificates, but only after all datacenters trust the new CA.
     needed = [name for name in names if name != "certificates" or "ca" not in names]
     return tuple(dict.fromkeys(step for name in needed for step in rotations[name]))

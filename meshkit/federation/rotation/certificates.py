@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from meshkit.deploy.rollout import roll_out
+from meshkit.federation import server_reload
 from meshkit.federation.backup.create import STEP as BACKUP
 from meshkit.federation.context import Context
-from meshkit.federation.install import server_reload
 from meshkit.federation.rotation.replacement import CHECK
 from meshkit.federation.runner import STEPS as FEDERATE_STEPS
 from meshkit.federation.steps import certificates

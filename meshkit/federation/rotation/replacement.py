@@ -10,6 +10,7 @@ from functools import partial
 from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import UnreachableError
 from meshkit.federation import manifests, shared_state
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import gateway_replacement
 from meshkit.federation.shared_state import read_secrets
@@ -151,5 +152,5 @@ def _save(context: Context, change: Callable[[FederationSecrets], FederationSecr
 
 
 def _write_secrets(context: Context, dc: Datacenter, secrets: FederationSecrets) -> None:
-    for manifest in manifests.create_shared_secrets(dc, secrets, official=context.federation.official):
+    for manifest in manifests.create_shared_secrets(dc, secrets, get_chart(context.federation).tokens):
         context.kube[dc.name].apply(manifest)

@@ -15,9 +15,9 @@ from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
 from meshkit.federation import node_loss
 from meshkit.federation.backup.create import STEP as BACKUP
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import server_reload, workloads
-from meshkit.federation.manifests import OFFICIAL_TOKENS
+from meshkit.federation.install import workloads
 from meshkit.federation.rotation.replacement import CHECK, Replacement
 from meshkit.federation.shared_state import read_secrets
 from meshkit.federation.state.secrets import TOKEN_NAMES
@@ -29,11 +29,6 @@ from meshkit.pki.material import Secret
 
 TASK = "tokens"
 TOKENS = Replacement(frozenset(TOKEN_NAMES), "ACL tokens")
-SERVER_DESCRIPTION = "Server Token for "
-"""Start of the description of tokens that the official chart creates for the primary's servers.
-
-Secondaries use the replication token instead. After a rotation, so does the primary until the next Helm upgrade.
-"""
 
 PERMISSIONS = ("Description", "Policies", "Roles", "ServiceIdentities", "NodeIdentities", "TemplatedPolicies", "Local")
 
@@ -42,7 +37,7 @@ def _replicate(context: Context) -> None:
     """Create new tokens with the permissions of the old ones, and wait until all datacenters have the new tokens."""
     secrets = read_secrets(context)
     consul = context.consul(context.federation.primary.name)
-    used = OFFICIAL_TOKENS if context.federation.official else TOKEN_NAMES
+    used = get_chart(context.federation).tokens.names
     created = {name: secret.reveal() for name, secret in secrets.upcoming.items() if name in used}
     for name, secret in created.items():
         consul.write_token(secret, create_accessor(secret), _read_permissions(consul, name, secrets.tokens[name]))
@@ -66,13 +61,10 @@ def _restart(context: Context) -> None:
     """Restart all workloads that read their token only when they start, one datacenter after the other."""
     tokens = read_secrets(context).tokens.values()
     reason = " ".join(sorted(create_accessor(token.reveal()) for token in tokens))
-    order = workloads.get_workloads(context)
-    if context.federation.official:
-        # After a server's restart, sidecars need up to a minute to reconnect, and would miss a gateway's new address.
-        order = (workloads.INJECTOR, workloads.GATEWAYS, workloads.SERVERS, workloads.PROBES)
+    chart = get_chart(context.federation)
 
     def restart(dc: Datacenter) -> None:
-        for workload in order:
+        for workload in chart.pods.restarted_for_tokens:
             workloads.restart(context, TASK, dc, workload, reason)
 
     # Stop before the first restart, because the other datacenters would be left in the middle of theirs.
@@ -81,22 +73,7 @@ def _restart(context: Context) -> None:
         if isinstance(error, node_loss.NodeLostError):
             raise error
     roll_out(context, restart, (context.federation.primary, *context.federation.secondaries), keep_going=True)
-    if context.federation.official:
-        _replace_agent_tokens(context)
-
-
-def _replace_agent_tokens(context: Context) -> None:
-    """Make all servers of the primary use the replication token instead of the tokens that the chart created."""
-    primary = context.federation.primary
-    secret = read_secrets(context).tokens["replication"].reveal()
-
-    def pending() -> str:
-        pods = server_reload.list_running_servers(context, primary)
-        for pod in pods:
-            context.server(primary.name, pod).use_agent_token(secret)
-        return "" if len(pods) >= (primary.servers or 1) else "a Consul server is still starting"
-
-    context.wait(TASK, primary.name, pending)
+    chart.server_tokens.replace(context, TASK)
 
 
 def _revoke(context: Context) -> None:
@@ -109,9 +86,7 @@ def _revoke(context: Context) -> None:
             if problem := acl.find_replication_problem(context.consul(dc.name).acl_replication()):
                 return f"{dc.name}: {problem}"
         delete_tokens(consul, old)
-        for token in consul.tokens() if context.federation.official else ():
-            if str(token.get("Description")).startswith(SERVER_DESCRIPTION):
-                consul.delete_token(token["AccessorID"])
+        get_chart(context.federation).server_tokens.delete(consul)
         found = context.each(lambda dc: any(context.consul(dc.name).token(secret.reveal()) for secret in old))
         left = [name for name, has_any in found.items() if has_any]
         return f"old ACL tokens not deleted yet in {', '.join(left)}" if left else ""

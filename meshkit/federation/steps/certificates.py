@@ -14,9 +14,9 @@ from meshkit.backends.base.kube import Ref
 from meshkit.consul import names
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
-from meshkit.federation import manifests
+from meshkit.federation import manifests, server_names, server_reload
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import application_pods, server_names, server_reload
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.kubernetes import secret_text
 from meshkit.model.changes import Change
@@ -67,7 +67,7 @@ def replace_certificate(context: Context, datacenter: Datacenter, now: datetime)
 
     Running servers don't use the certificate yet. Raise MeshkitError if pods would not trust the certificate.
     """
-    application_pods.require_new_ca(context, [datacenter])
+    get_chart(context.federation).application_pods.require_new_ca(context, [datacenter])
     server = issue(context, datacenter, now)
     context.kube[datacenter.name].apply(manifests.create_server_secret(datacenter, server))
 

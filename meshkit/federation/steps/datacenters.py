@@ -16,8 +16,10 @@ from meshkit.consul.names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.events import Progress
+from meshkit.federation import components
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import gateway_replacement, gateway_rollout, hooks, releases, workloads
+from meshkit.federation.install import gateway_replacement, gateway_rollout, releases, workloads
 from meshkit.federation.steps import settings, verify
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -42,14 +44,15 @@ def plan(context: Context) -> tuple[Change, ...]:
 def act(context: Context) -> None:
     """Update working datacenters one after the other, then install or upgrade all other datacenters at the same time.
 
-    With the light chart, start the primary first. A secondary requests its CA 2, 6 and 14 s after it has a leader
+    If the chart asks for it, start the primary first. A secondary requests its CA 2, 6 and 14 s after it has a leader
     (``retryLoopBackoff`` in Consul's leader_connect.go), and the primary should respond to the second request.
     """
     addresses = releases.get_gateway_addresses(context)
     if addresses is None:
         hint = "run the command again to wait for a new address: meshkit federate"
         raise MeshkitError("a mesh gateway has no address anymore", hint=hint)
-    if context.federation.official and not context.federation.gitops:
+    chart = get_chart(context.federation)
+    if chart.tokens.replicates_at_once and not context.federation.gitops:
         _require_data(context)
     working = () if context.federation.gitops else _find_working(context)
     if working:
@@ -61,11 +64,11 @@ def act(context: Context) -> None:
 
     def ensure(dc: Datacenter) -> None:
         try:
-            if not dc.primary and not context.federation.official and not context.federation.gitops:
+            if not dc.primary and chart.starts_primary_first and not context.federation.gitops:
                 if not _has_volumes(context, dc):
                     context.empty.add(dc.name)
                 has_started.wait()
-            has_old_servers = context.federation.official and workloads.has_object(context, dc, "StatefulSet", SERVERS)
+            has_old_servers = chart.has_jobs and components.has_object(context, dc, "StatefulSet", SERVERS)
             releases.start_install(context, TASK, dc, releases.create_consul_spec(context, dc, addresses))
         finally:
             if dc.primary:
@@ -73,8 +76,8 @@ def act(context: Context) -> None:
         if has_old_servers:
             # Wait here, because the next steps would use the old servers before helm restarts them.
             has_started.wait()
-            hooks.wait_for_hooks(context.watch_consul(context.federation.primary), TASK, dc)
-            workloads.wait_until_ready(context, TASK, dc, workloads.SERVERS)
+            chart.installation.wait_for_jobs(workloads.watch_consul(context, context.federation.primary), TASK, dc)
+            workloads.wait_until_ready(context, TASK, dc, components.SERVERS)
 
     # The primary must be among the first calls, because the others wait for it.
     context.each(ensure, sorted(others, key=lambda dc: not dc.primary))
@@ -86,7 +89,7 @@ def _has_volumes(context: Context, datacenter: Datacenter) -> bool:
 
 
 def _require_data(context: Context) -> None:
-    """Refuse to install an empty primary. The official chart would create the token for replicating from it."""
+    """Refuse to install an empty primary. The chart would create the token for replicating from it."""
     primary = context.federation.primary
     consul = None
     if _has_volumes(context, primary):
@@ -115,7 +118,7 @@ def _can_have_data(context: Context, datacenter: Datacenter) -> bool:
     servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
     if servers is None:
         return False
-    return bool(servers.get("status", {}).get("readyReplicas")) or workloads.has_object(
+    return bool(servers.get("status", {}).get("readyReplicas")) or components.has_object(
         context, datacenter, "Deployment", PROBE
     )
 
@@ -124,9 +127,9 @@ def _find_working(context: Context) -> tuple[Datacenter, ...]:
     """Return the datacenters whose servers and gateways are ready, and the canary if its installation was complete."""
 
     def is_working(dc: Datacenter) -> bool:
-        if dc.name == context.canary and workloads.has_object(context, dc, "Deployment", PROBE):
+        if dc.name == context.canary and components.has_object(context, dc, "Deployment", PROBE):
             return True
-        return not workloads.find_unready(context, dc, workloads.SERVERS, workloads.GATEWAYS)
+        return not workloads.find_unready(context, dc, components.SERVERS, components.GATEWAYS)
 
     found = context.each(is_working)
     return tuple(dc for dc in context.federation.datacenters if found[dc.name])
@@ -144,7 +147,7 @@ def _update_in_turn(context: Context, working: Sequence[Datacenter], addresses: 
     chosen = [dc for dc in working if dc.name in {*outdated, context.canary}] if outdated else []
     if not chosen:
         return
-    has_probes = all(context.each(lambda dc: workloads.has_object(context, dc, "Deployment", PROBE), working).values())
+    has_probes = all(context.each(lambda dc: components.has_object(context, dc, "Deployment", PROBE), working).values())
     can_verify = has_probes and any(dc.primary for dc in working)
     is_verified = can_verify and (has_canary or not verify.find_failed_check(context, working))
 
@@ -162,7 +165,7 @@ def update_consul(context: Context, task: str, datacenter: Datacenter, addresses
         releases.require_servers(context, datacenter, wanted)
         gateway_rollout.pause(context, datacenter)
     releases.install(context, task, datacenter, wanted)
-    installed = [workload for workload in workloads.get_workloads(context) if workload is not workloads.PROBES]
+    installed = [workload for workload in workloads.get_workloads(context) if workload is not components.PROBES]
     workloads.wait_until_ready(context, task, datacenter, *installed)
     context.observe(Progress(task, "", datacenter.name))
 

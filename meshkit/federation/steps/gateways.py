@@ -15,6 +15,7 @@ from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note
 from meshkit.federation import manifests
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import readiness_gates
 from meshkit.fleet.pod_problems import read_events
@@ -78,9 +79,9 @@ def _is_early(service: Manifest) -> bool:
 
 
 def _wants_early(context: Context, datacenter: Datacenter) -> bool:
-    if not context.federation.official:
+    if not get_chart(context.federation).gateways.are_ready_late:
         return False
-    # The official chart marks gateways as ready at least 10 s late, and secondaries wait for the primary's gateway.
+    # Secondaries would wait for the primary's gateway although it already works.
     deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
     return not (deployment and deployment.get("status", {}).get("availableReplicas"))
 

@@ -1,7 +1,7 @@
 """Check all clusters, and report all their problems together before anything changes.
 
 Afterwards, create missing namespaces for the dry run of the workloads. Also delete unused resources of an earlier
-installation of the official chart, and test the connections that this chart needs.
+installation, and test the connections that the chart needs.
 """
 
 from __future__ import annotations
@@ -13,22 +13,14 @@ from functools import partial
 
 from meshkit.consul import failover, images
 from meshkit.errors import CombinedError, MeshkitError
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.charts.parts import StaleFindings
 from meshkit.federation.context import Context
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker
-from meshkit.federation.preflight import (
-    admission,
-    chart_changes,
-    chart_values,
-    cluster_facts,
-    cluster_requirements,
-    network,
-    stale_resources,
-)
+from meshkit.federation.preflight import admission, chart_changes, chart_values, cluster_facts, cluster_requirements
 from meshkit.federation.preflight.cluster_facts import ClusterFacts
-from meshkit.federation.preflight.stale_resources import StaleResources
 from meshkit.federation.state.state_directory import State, known
-from meshkit.federation.steps import webhook
 from meshkit.fleet.concurrent_calls import call_together
 from meshkit.kubernetes import kubectl, parse_version
 from meshkit.model.changes import Change
@@ -44,12 +36,14 @@ MINIMUM_VERSION = (1, 25)
 def plan(context: Context) -> tuple[Change, ...]:
     """Check all clusters. Return what ``act`` deletes and tests, or raise an error with all problems."""
     deletions = check_clusters(context, has_consul=context.federation.gitops)
-    dry_runs, tests = call_together(partial(admission.plan, context), partial(network.plan, context))
+    plan_network_test = get_chart(context.federation).preflight.plan_network_test
+    dry_runs, tests = call_together(partial(admission.plan, context), partial(plan_network_test, context))
     return (*deletions, *dry_runs, *tests)
 
 
 def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
     """Check all clusters like ``plan``. ``has_consul`` allows Consul to exist already, for GitOps and adoption."""
+    chart = get_chart(context.federation)
     seen: dict[str, ClusterFacts] = {}
     problems: list[MeshkitError] = []
     for name, found in context.each(lambda dc: _observe(context, dc, has_consul=has_consul)).items():
@@ -60,15 +54,16 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
     problems += find_problems(seen, context.state, [dc.name for dc in context.federation.datacenters])
     problems += cluster_requirements.find_problems(context.federation, seen)
     supported = {name: facts.version for name, facts in seen.items() if not any(_check_version(facts))}
-    problems += webhook.check_versions(context, supported)
+    problems += chart.webhook.check_versions(context, supported)
     identity = context.state.identity()
     upgrades = list(
         chart_changes.find_chart_changes(context.federation, identity.federation if identity else None, seen)
     )
     problems += upgrades
     problems += _check_failover(context)
-    stale = [] if has_consul else _find_stale_resources(context, seen)
-    problems += (problem for found in stale for problem in stale_resources.find_problems(found))
+    reachable = [dc for dc in context.federation.datacenters if dc.name in seen]
+    stale = StaleFindings() if has_consul else chart.preflight.find_stale(context, reachable)
+    problems += stale.problems
     helm_problems = list(_check_helm(context))
     # The chart's version is certain only after all clusters responded.
     render = not helm_problems and not upgrades and len(seen) == len(context.federation.datacenters)
@@ -81,34 +76,26 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
             tuple(problems),
             hint="fix these problems, then run the command again",
         )
-    notes = (note for found in stale for note in stale_resources.create_notes(found))
-    for note in (*cluster_requirements.create_notes(context.federation, seen), *notes):
+    for note in (*cluster_requirements.create_notes(context.federation, seen), *stale.notes):
         context.observe(note)
-    return tuple(change for found in stale for change in stale_resources.list_deletions(found))
+    return tuple(stale.deletions)
 
 
 def act(context: Context) -> None:
     """Delete stale resources of an earlier installation. Then test the workloads in new namespaces, and the network."""
+    chart = get_chart(context.federation)
     if not context.federation.gitops:
-        found = _find_stale_resources(context, [dc.name for dc in context.federation.datacenters])
-        stale = {each.datacenter: each for each in found if any(stale_resources.list_deletions(each))}
-        context.each(lambda dc: stale_resources.delete(context, stale[dc]), stale)
+        chart.preflight.delete_stale(context)
     admission.act(context)
-    network.act(context)
-
-
-def _find_stale_resources(context: Context, seen: Collection[str]) -> list[StaleResources]:
-    """Return the stale resources of each reachable cluster, or nothing with the light chart."""
-    datacenters = [dc for dc in context.federation.datacenters if dc.name in seen and context.federation.official]
-    return [found for found in context.each(partial(stale_resources.observe, context), datacenters).values() if found]
+    chart.preflight.run_network_test(context)
 
 
 def _observe(context: Context, datacenter: Datacenter, *, has_consul: bool) -> ClusterFacts | MeshkitError:
     """Return a cluster's facts or the error, so that an unreachable cluster doesn't hide problems of other clusters."""
     try:
         kube = context.kube[datacenter.name]
-        official = context.federation.official
-        seen = cluster_facts.observe(kube, datacenter, context.clock, official=official)
+        permissions = get_chart(context.federation).preflight.list_permissions(datacenter.namespace)
+        seen = cluster_facts.observe(kube, datacenter, context.clock, permissions)
     except MeshkitError as error:
         return error
     if has_consul:

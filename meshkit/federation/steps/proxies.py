@@ -10,9 +10,11 @@ from collections.abc import Iterator
 
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import MeshkitError
+from meshkit.federation import components
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
-from meshkit.federation.install import gateway_replacement, hooks, releases, timers, workloads
+from meshkit.federation.install import gateway_replacement, releases, timers, workloads
 from meshkit.federation.steps import gateways
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -45,14 +47,12 @@ def act(context: Context) -> None:
     def ensure(dc: Datacenter) -> None:
         wanted = releases.create_probe_spec(context, dc)
         prompt = timers.create_ca_prompt(context, dc)
-        if context.federation.official:
-            # Pods can't be created before the injector's webhook responds.
-            workloads.wait_until_ready(
-                context.watch_consul(dc), TASK, dc, workloads.SERVERS, workloads.INJECTOR, meanwhile=prompt
-            )
+        chart = get_chart(context.federation)
+        workloads.wait_until_ready(
+            workloads.watch_consul(context, dc), TASK, dc, *chart.pods.admitting, meanwhile=prompt
+        )
         releases.install(context, TASK, dc, wanted)
-        if context.federation.official:
-            hooks.wait_for_hooks(context, TASK, dc)
+        chart.installation.wait_for_jobs(context, TASK, dc)
         *consul_workloads, probes = workloads.get_workloads(context)
         workloads.wait_until_ready(context, TASK, dc, *consul_workloads, meanwhile=prompt)
         timers.share_members(context, dc)
@@ -62,7 +62,7 @@ def act(context: Context) -> None:
 
     try:
         context.each(prepare)
-        _wait_for_primary(context.watch_consul(*context.federation.datacenters))
+        _wait_for_primary(workloads.watch_consul(context, *context.federation.datacenters))
         context.each(ensure)
     except BaseException:
         with contextlib.suppress(MeshkitError):
@@ -73,10 +73,10 @@ def act(context: Context) -> None:
 def _wait_for_primary(context: Context) -> None:
     """Wait for the primary's mesh gateways. If they can't start, the secondaries would wait until the timeout."""
     primary = context.federation.primary
-    if context.federation.official:
-        workloads.wait_until_ready(context, TASK, primary, workloads.SERVERS, workloads.INJECTOR)
-        hooks.wait_for_hooks(context, TASK, primary)
-    workloads.wait_until_ready(context, TASK, primary, workloads.SERVERS, workloads.GATEWAYS)
+    chart = get_chart(context.federation)
+    workloads.wait_until_ready(context, TASK, primary, *chart.pods.admitting)
+    chart.installation.wait_for_jobs(context, TASK, primary)
+    workloads.wait_until_ready(context, TASK, primary, components.SERVERS, components.GATEWAYS)
 
 
 def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:

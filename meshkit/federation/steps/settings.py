@@ -13,10 +13,13 @@ from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Manifest
 from meshkit.consul import acl, config_entries
 from meshkit.consul.config_entries import ANY, DEFAULT_DENY, GATEWAY_NAME, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS
-from meshkit.consul.names import INJECTOR_SELECTOR, SERVER_SELECTOR
+from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.errors import MeshkitError
-from meshkit.federation.config_entries import compare_and_set, controller, resource_store
+from meshkit.federation import compare_and_set
+from meshkit.federation.charts.choice import get_chart
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
+from meshkit.federation.install import workloads
 from meshkit.fleet.concurrent_calls import PER_SERVER, call_each, write_each
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -43,7 +46,7 @@ def plan(context: Context) -> tuple[Change, ...]:
 def act(context: Context) -> None:
     """Wait for a leader in the primary, then write policies, tokens and config entries."""
     primary = context.federation.primary
-    context = context.watch_consul(*context.federation.datacenters)
+    context = workloads.watch_consul(context, *context.federation.datacenters)
     context.wait(TASK, primary.name, lambda: find_blocker(context, primary), pods={primary.name: SERVER_SELECTOR})
     consul = context.consul(primary.name)
     # Don't wait for empty secondaries. They need the primary's gateway 5 s after their start, and it needs its token.
@@ -64,7 +67,7 @@ def find_blocker(context: Context, datacenter: Datacenter) -> str:
 
 def _policies(context: Context, consul: Consul) -> Iterator[Change]:
     primary = context.federation.primary
-    wanted = acl.policies(official=context.federation.official)
+    wanted = get_chart(context.federation).tokens.policies
     held = consul.policy_rules(wanted)
     for name, rules in wanted.items():
         if name not in held:
@@ -106,7 +109,7 @@ def require_data(context: Context, consul: Consul | None, secondaries: Sequence[
                 found.add(dc.name)
             return ""
 
-        context.watch_consul(dc).wait(TASK, dc.name, pending, pods={dc.name: SERVER_SELECTOR})
+        workloads.watch_consul(context, dc).wait(TASK, dc.name, pending, pods={dc.name: SERVER_SELECTOR})
 
     context.each(look, secondaries)
     if found:
@@ -120,7 +123,7 @@ def require_data(context: Context, consul: Consul | None, secondaries: Sequence[
 
 def write_acls(context: Context, consul: Consul) -> None:
     """Create or update the ACL policies and tokens in the primary."""
-    policies = acl.policies(official=context.federation.official)
+    policies = get_chart(context.federation).tokens.policies
     write_each(lambda name: consul.write_policy(name, policies[name], f"created by meshkit: {name}"), policies)
     write_each(partial(_write_token, context, consul), _tokens(context))
 
@@ -140,12 +143,8 @@ def _read_tokens(context: Context, consul: Consul) -> list[Manifest | None]:
 
 def write_entries(context: Context) -> None:
     """Write the default-deny intention, the proxy defaults and the gateways' limits. Keep other settings."""
-    if context.federation.official:
-        primary = context.federation.primary
-        kube = context.kube[primary.name]
-        watched = {primary.name: INJECTOR_SELECTOR}
-        context.wait(TASK, primary.name, lambda: controller.get_missing_part(kube, primary.namespace), pods=watched)
-    entries = resource_store.create_store(context)
+    get_chart(context.federation).config_entries.wait_until_writable(context, TASK)
+    entries = stores.create_store(context)
     compare_and_set.rewrite(
         entries, lambda _, entry: config_entries.with_gateway_settings(entry), [GLOBAL], kind=PROXY_DEFAULTS
     )
@@ -163,7 +162,7 @@ def _with_default_deny(entry: Manifest | None) -> Manifest | None:
 
 def _tokens(context: Context) -> tuple[acl.TokenSpec, ...]:
     federation = context.federation
-    return acl.tokens([dc.name for dc in federation.datacenters], official=federation.official)
+    return get_chart(federation).tokens.create_specs([dc.name for dc in federation.datacenters])
 
 
 def _secret(context: Context, token: str) -> str:

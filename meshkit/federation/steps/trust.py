@@ -15,11 +15,10 @@ from functools import partial
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import names
-from meshkit.consul.names import SERVER_API
 from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.federation import manifests, shared_state
+from meshkit.federation import manifests, server_names, shared_state
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import server_names
 from meshkit.federation.steps import certificates
 from meshkit.fleet.concurrent_calls import write_each
 from meshkit.kubernetes import MANAGED_SELECTOR
@@ -124,11 +123,9 @@ def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manif
     if kube.get(Ref("Namespace", datacenter.namespace)) is None:
         yield kubernetes.create_namespace(datacenter.namespace)
     yield from shared_state.create_manifests(context, datacenter)
-    yield from manifests.create_secrets(datacenter, certificate, server, held, official=context.federation.official)
-    if context.federation.official:
-        yield manifests.create_server_service(datacenter)
-        service = kube.get(Ref("Service", SERVER_API, datacenter.namespace))
-        yield manifests.create_server_settings(datacenter, service)
+    chart = get_chart(context.federation)
+    yield from manifests.create_secrets(datacenter, certificate, server, held, chart.tokens)
+    yield from chart.values.create_objects(datacenter, kube.get)
 
 
 def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, secret: Manifest | None) -> None:

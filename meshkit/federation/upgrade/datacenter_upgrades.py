@@ -15,13 +15,14 @@ from meshkit.consul import upgrades
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Finished, Note, Progress, Started, TaskFailed
+from meshkit.events import Finished, Progress, Started, TaskFailed
 from meshkit.federation import shared_state
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import releases, workloads
-from meshkit.federation.install.upgrade_target import complete_upgrade, format_command, get_installed_target
 from meshkit.federation.steps import verify
 from meshkit.federation.steps.datacenters import update_consul, verify_datacenters
+from meshkit.federation.upgrade_commands import format_command
 from meshkit.model.changes import DatacenterUpgrade
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.probes.control import probe_agent
@@ -54,11 +55,12 @@ def upgrade_all(context: Context, moves: Sequence[DatacenterUpgrade], *, force: 
     """
     run = _Upgrade(context, {move.datacenter.name: move for move in moves}, force)
     roll_out(context, run.apply, [move.datacenter for move in moves], prepare=run.prepare, verify=run.verify)
+    chart = get_chart(context.federation)
     if moves:
-        context = replace(context, federation=complete_upgrade(run.context.federation, moves[0].target))
+        context = replace(context, federation=chart.upgrades.complete(run.context.federation, moves[0].target))
         shared_state.publish_everywhere(context)
-    if context.federation.official and not all(move.is_done for move in moves):
-        context.observe(Note("running pods keep their sidecar version until they restart"))
+    if not all(move.is_done for move in moves):
+        chart.application_pods.report_old_sidecars(context)
 
 
 @dataclass
@@ -155,7 +157,7 @@ def _format_way_back(federation: Federation, moves: Sequence[DatacenterUpgrade])
     before = moves[0].before
     version = moves[0].target.consul
     if upgrades.can_go_back(before.consul, version):
-        target = get_installed_target(federation, moves[0].datacenter, before)
+        target = get_chart(federation).upgrades.get_installed_target(federation, moves[0].datacenter, before)
         return f"You can also go back: {format_command(federation, target)} --force"
     commands = (
         f"helm --kube-context {shlex.quote(move.datacenter.context)} -n {move.datacenter.namespace} "

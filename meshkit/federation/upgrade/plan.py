@@ -15,14 +15,11 @@ from meshkit.consul.names import CONSUL_RELEASE, SERVERS
 from meshkit.deploy.rollout import get_groups
 from meshkit.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.events import Note
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install.upgrade_target import (
-    apply_target,
-    format_command,
-    format_gitops_steps,
-    get_installed_target,
-)
+from meshkit.federation.install.upgrade_target import apply_target
 from meshkit.federation.preflight import admission, chart_values
+from meshkit.federation.upgrade_commands import format_command, format_gitops_steps
 from meshkit.model.changes import DatacenterUpgrade, InstalledVersion, UpgradeTarget
 from meshkit.model.federation import Datacenter
 
@@ -107,7 +104,8 @@ def keep_release_series(context: Context) -> Context:
         command = format_command(federation, UpgradeTarget(dc.consul_version, dc.chart_version, dc.chart_path))
         text = f"keeping Consul {installed.consul}. To upgrade to {dc.consul_version}, run: {command}"
         context.observe(Note(text, dc.name))
-        return apply_target(federation, dc, get_installed_target(federation, dc, installed))
+        target = get_chart(federation).upgrades.get_installed_target(federation, dc, installed)
+        return apply_target(federation, dc, target)
 
     kept = context.each(keep)
     datacenters = tuple(kept[dc.name] for dc in federation.datacenters)

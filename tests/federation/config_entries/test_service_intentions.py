@@ -12,7 +12,8 @@ from fakes.federation import FakeFederation
 from meshkit.consul.config_entries import Intention
 from meshkit.errors import DeadlineError, MeshkitError, UsageError
 from meshkit.events import Note
-from meshkit.federation.config_entries import compare_and_set, service_intentions
+from meshkit.federation import compare_and_set
+from meshkit.federation.config_entries import service_intentions
 
 ALLOW = Intention("web", "api", "allow")
 DENY = Intention("web", "api", "deny")

@@ -11,7 +11,8 @@ from fakes.federation import FakeFederation
 from meshkit.consul import config_entries
 from meshkit.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.errors import MeshkitError
-from meshkit.federation.config_entries import compare_and_set, service_intentions, temporary_intentions
+from meshkit.federation import compare_and_set
+from meshkit.federation.config_entries import service_intentions, temporary_intentions
 
 AKS, EKS = "mesh-probe-aks", "mesh-probe-eks"
 BOTH = {Intention(AKS, EKS, "allow"), Intention(EKS, AKS, "allow")}

@@ -13,7 +13,8 @@ from fakes.federation import FakeFederation
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note
-from meshkit.federation import manifests, runner
+from meshkit.federation import runner
+from meshkit.federation.charts.official import server_objects
 from meshkit.federation.dns import configuration, forwarding
 from meshkit.federation.drift import list_differences
 from meshkit.federation.removal import teardown
@@ -154,7 +155,7 @@ def test_service_has_selector_of_its_own(mesh: FakeFederation) -> None:
     ours = forwarding.create_service(primary)["spec"]["selector"]
     charts = {"app": "consul", "component": "server", "release": "consul"}
     assert ours.items() < charts.items()
-    assert ours != manifests.create_server_service(primary)["spec"]["selector"]
+    assert ours != server_objects.create_server_service(primary)["spec"]["selector"]
 
 
 def test_working_zone_of_users_stays(mesh: FakeFederation) -> None:

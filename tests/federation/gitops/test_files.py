@@ -13,8 +13,9 @@ import yaml
 from fakes import objects
 from fakes.federation import FakeFederation
 from meshkit.config.helm_values import merge
-from meshkit.consul import config_entries, names, pod_webhook
+from meshkit.consul import config_entries, names
 from meshkit.errors import UsageError
+from meshkit.federation.charts.official import pod_webhook
 from meshkit.federation.gitops import argocd, files, rendering
 from meshkit.federation.gitops.files import FileFormat
 from meshkit.federation.gitops.rendering import PENDING, RenderedDatacenter, Repository

@@ -15,9 +15,9 @@ from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul.names import GATEWAY
 from meshkit.errors import DeadlineError
 from meshkit.events import Note, Progress
-from meshkit.federation import runner
+from meshkit.federation import components, runner
+from meshkit.federation.gateway_pods import DRAINING_LABEL
 from meshkit.federation.install import gateway_replacement, gateway_rollout, workloads
-from meshkit.federation.install.gateway_replacement import DRAINING_LABEL
 from meshkit.federation.install.load_balancer import DRAIN_S, PARTLY_USED_S, UNOBSERVED_S
 
 DEPLOYMENT = Ref("Deployment", GATEWAY, "consul")
@@ -28,7 +28,7 @@ def restart(mesh: FakeFederation, timeout_s: float = 600.0) -> float:
     """Restart the primary's gateways, and return how long it took."""
     begin = mesh.clock.monotonic()
     workloads.restart(
-        replace(mesh.context(), timeout_s=timeout_s), "test", mesh.federation.primary, workloads.GATEWAYS, "reason"
+        replace(mesh.context(), timeout_s=timeout_s), "test", mesh.federation.primary, components.GATEWAYS, "reason"
     )
     return mesh.clock.monotonic() - begin
 

@@ -13,6 +13,7 @@ from fakes.federation import FakeFederation
 from meshkit.backends.base.kube import Ref
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.federation.charts.light.chart import LIGHT
 from meshkit.federation.install import charts, releases
 from meshkit.kubernetes import create_release_labels
 
@@ -82,8 +83,8 @@ def test_charts_of_meshkit_exist() -> None:
 
 
 def test_chart_path_replaces_only_consul_chart(world: FakeFederation) -> None:
-    assert charts.get_consul_chart(replace(world.federation, chart_path="/srv/consul")) == Path("/srv/consul")
-    assert charts.get_consul_chart(world.federation) == helm_releases.get_charts_directory() / "consul"
+    assert LIGHT.source.get_path(replace(world.federation, chart_path="/srv/consul")) == Path("/srv/consul")
+    assert LIGHT.source.get_path(world.federation) == helm_releases.get_charts_directory() / "consul"
 
 
 @pytest.mark.parametrize(

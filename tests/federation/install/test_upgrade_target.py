@@ -11,6 +11,8 @@ import pytest
 
 from fakes.federation import FakeFederation, described, official_chart
 from meshkit.errors import UsageError
+from meshkit.federation import upgrade_commands
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.install import upgrade_target
 from meshkit.federation.state.state_directory import State
 from meshkit.model.changes import UpgradeTarget
@@ -125,15 +127,15 @@ def test_invalid_versions_are_refused(
     ],
 )
 def test_command_contains_target(federation: Federation, aim: UpgradeTarget, words: str) -> None:
-    assert upgrade_target.format_command(federation, aim) == f"meshkit upgrade {words}"
+    assert upgrade_commands.format_command(federation, aim) == f"meshkit upgrade {words}"
 
 
 def test_gitops_steps_contain_clusters_and_version() -> None:
     aks, eks = OFFICIAL.datacenters
     federation = replace(OFFICIAL, datacenters=(aks, replace(eks, context="my eks")))
-    hint = upgrade_target.format_gitops_steps(federation, UpgradeTarget("2.0.3", "2.0.3"))
+    hint = upgrade_commands.format_gitops_steps(federation, UpgradeTarget("2.0.3", "2.0.3"))
     assert hint.startswith("run meshkit federate --gitops aks 'eks=my eks' --chart-version 2.0.3. ")
-    assert upgrade_target.format_gitops_steps(LIGHT, UpgradeTarget("1.22.8")).startswith(
+    assert upgrade_commands.format_gitops_steps(LIGHT, UpgradeTarget("1.22.8")).startswith(
         "set values.global.image in mesh.yaml, "
     )
 
@@ -142,7 +144,7 @@ def test_command_contains_federation_if_there_are_several() -> None:
     for name in ("mesh", "shop"):
         State(name).save_identity(replace(LIGHT, name=name))
     assert (
-        upgrade_target.format_command(LIGHT, UpgradeTarget("1.22.8"))
+        upgrade_commands.format_command(LIGHT, UpgradeTarget("1.22.8"))
         == "meshkit upgrade --consul-version 1.22.8 --federation mesh"
     )
 
@@ -197,7 +199,7 @@ def test_complete_upgrade_moves_chart_to_federation() -> None:
         OFFICIAL, datacenters=tuple(upgrade_target.apply_target(OFFICIAL, dc, aim) for dc in OFFICIAL.datacenters)
     )
     assert moved.with_chart_of(moved.primary).chart_version == "2.0.3"
-    found = upgrade_target.complete_upgrade(moved, aim)
+    found = get_chart(moved).upgrades.complete(moved, aim)
     assert found.chart_version == "2.0.3"
     assert {dc.chart_version for dc in found.datacenters} == {""}
     assert {dc.consul_version for dc in found.datacenters} == {"2.0.3"}

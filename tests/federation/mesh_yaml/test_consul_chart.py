@@ -10,9 +10,8 @@ import pytest
 
 from meshkit.deploy import helm_releases
 from meshkit.errors import UsageError
-from meshkit.federation.mesh_yaml import consul_chart
+from meshkit.federation.charts.description import ChartDescription, read_chart
 from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.federation.mesh_yaml.consul_chart import Chart
 
 OFFICIAL = "{apiVersion: v2, name: consul, version: 1.9.11, appVersion: 1.22.7}"
 
@@ -43,14 +42,14 @@ def test_version_or_repository_selects_official_chart(options: dict[str, str]) -
 
 def test_path_to_light_chart_is_detected() -> None:
     folder = helm_releases.get_charts_directory() / "consul"
-    found = consul_chart.read_chart(str(folder), Path())
+    found = read_chart(str(folder), Path())
     assert (found.kind, found.path) == ("light", str(folder))
 
 
 def test_archive_of_official_chart_is_read(tmp_path: Path) -> None:
     inner = "{name: other, version: 9.9.9}"
     path = packed(tmp_path / "c.tgz", consul__charts__other__Chart_yaml=inner, consul__Chart_yaml=OFFICIAL)
-    assert consul_chart.read_chart("c.tgz", tmp_path) == Chart("hashicorp", str(path), "1.9.11", "1.22.7")
+    assert read_chart("c.tgz", tmp_path) == ChartDescription("hashicorp", str(path), "1.9.11", "1.22.7")
     federation = from_arguments(["a", "b"], chart=str(path), chart_version="1.9.11")
     assert (federation.official, federation.chart_path, federation.chart_version) == (True, str(path), "1.9.11")
 

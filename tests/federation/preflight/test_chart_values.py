@@ -11,6 +11,7 @@ import pytest
 from fakes.federation import FakeFederation, officially
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.federation import runner
+from meshkit.federation.charts.official import value_checks
 from meshkit.federation.preflight import chart_values
 from meshkit.federation.steps import preflight
 
@@ -129,12 +130,12 @@ def test_primary_needs_no_api_server_address(world: FakeFederation) -> None:
 def test_registry_needs_known_image(world: FakeFederation) -> None:
     later = {"chart_version": "1.9.99", "chart_path": "", "image_registry": "mirror.example"}
     world.federation = replace(world.federation, **later)  # type: ignore[arg-type]
-    described = [list(chart_values.check_values(world.federation, dc)) for dc in world.federation.datacenters]
+    described = [list(value_checks.check_values(world.federation, dc)) for dc in world.federation.datacenters]
     assert ["Consul image" in problem.message for (problem,) in described] == [True, True]
     change(world, values={"global": {"image": "mirror.example/consul:1.22.9"}})
-    assert list(chart_values.check_values(world.federation, world.federation.secondaries[0])) == []
+    assert list(value_checks.check_values(world.federation, world.federation.secondaries[0])) == []
     upgraded = replace(world.federation.primary, consul_version="1.22.9")
-    assert list(chart_values.check_values(world.federation, upgraded)) == []
+    assert list(value_checks.check_values(world.federation, upgraded)) == []
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from fakes.kube import FakeCluster
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import MeshkitError
 from meshkit.federation import markers, runner
+from meshkit.federation.charts.official.chart import OFFICIAL
 from meshkit.federation.preflight import cluster_facts
 from meshkit.federation.preflight.capacity import Capacity, NodeCapacity
 from meshkit.federation.removal import teardown
@@ -76,7 +77,7 @@ def test_required_permissions_cover_official_chart(mesh: FakeFederation, monkeyp
         settings.act(context)
         controller.stop()
         teardown.remove_datacenters(plans.for_removal(context), mesh.federation.datacenters, lambda _: "")
-    asked = {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul", official=True)}
+    asked = {(p.verb, p.resource) for p in OFFICIAL.preflight.list_permissions("consul")}
     assert asked - {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul")}
     of_consul = {(verb, kind.lower()) for verb, resource in asked if resource == "*" for kind in CONSULS_KINDS}
     assert used - ANYONE_MAY - FOR_DELETIONS - asked - of_consul == {FOR_DRY_RUN}
@@ -87,7 +88,7 @@ def test_official_chart_needs_more_permissions() -> None:
     cluster.faults.forbid("create", "clusterroles")
     cluster.faults.forbid("delete", "jobs")
     assert cluster_facts.observe(cluster, DC, FakeClock()).refused == ()
-    refused = cluster_facts.observe(cluster, DC, FakeClock(), official=True).refused
+    refused = cluster_facts.observe(cluster, DC, FakeClock(), OFFICIAL.preflight.list_permissions("consul")).refused
     assert [(p.verb, p.resource, p.namespace) for p in refused] == [
         ("create", "clusterroles", ""),
         ("delete", "jobs", "consul"),

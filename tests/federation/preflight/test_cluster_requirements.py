@@ -14,6 +14,7 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.consul.placement import Placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
+from meshkit.federation.charts.light.chart import LIGHT
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults
 from meshkit.federation.preflight import capacity, cluster_facts, cluster_requirements
@@ -283,7 +284,7 @@ def test_parse_quantity(quantity: object, number: float) -> None:
 
 def test_requests_match_charts_of_meshkit() -> None:
     values = yaml.safe_load((CHARTS / "consul" / "values.yaml").read_text())
-    for part, (cpu, memory) in capacity.LIGHT.items():
+    for part, (cpu, memory) in LIGHT.pods.requests.items():
         assert values[part]["resources"]["requests"] == {"cpu": cpu, "memory": memory}
     probe = yaml.safe_load((CHARTS / "mesh-probe" / "values.yaml").read_text())
     asked = [probe["resources"]["requests"]] * 2 + [probe["agent"]["resources"]["requests"]]

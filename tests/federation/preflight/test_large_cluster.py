@@ -10,6 +10,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.backends.base.kube import Manifest
+from meshkit.federation.charts.official.chart import OFFICIAL
 from meshkit.federation.desired import defaults
 from meshkit.federation.preflight import cluster_facts
 
@@ -31,7 +32,7 @@ def test_lists_omit_large_fields_and_other_workloads(world: FakeFederation, monk
 
     monkeypatch.setattr(cluster, "list", record)
     datacenter = defaults.resolve_defaults(world.context()).federation.datacenters[1]
-    facts = cluster_facts.observe(cluster, datacenter, world.clock, official=True)
+    facts = cluster_facts.observe(cluster, datacenter, world.clock, OFFICIAL.preflight.list_permissions("consul"))
 
     assert "large" in [node.name for node in facts.capacity.nodes]
     assert BULK not in json.dumps(listed)

@@ -17,7 +17,7 @@ from meshkit.consul.names import auth_method
 from meshkit.errors import DeadlineError, MeshkitError, UnreachableError, UsageError
 from meshkit.events import Note
 from meshkit.federation import markers, runner
-from meshkit.federation.install import charts
+from meshkit.federation.charts.official import source
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.removal import datacenter_removal, teardown
 from meshkit.federation.removal.datacenter_removal import RemovalPlan
@@ -98,7 +98,7 @@ def test_chart_is_downloaded_before_consul_is_deleted() -> None:
     for helm in three.wan.helms.values():
         helm.repository["1.9.11"] = OFFICIAL
     runner.run(three.context())
-    for file in charts.get_consul_chart(three.federation).parent.iterdir():
+    for file in source.get_path(three.federation).parent.iterdir():
         file.unlink()  # as on another machine
     three.wan.helms["aks"].repository.clear()
     before = three.clusters["gke"].everything()

@@ -15,7 +15,7 @@ from meshkit.events import Note
 from meshkit.federation import runner, shared_state
 from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.federation.rotation import catalog, certificates
-from meshkit.federation.rotation.ca import OFFICIAL_STEPS, STEPS
+from meshkit.federation.rotation.ca import STEPS, STEPS_WITH_RESTARTS
 from meshkit.federation.state.state_directory import State
 from meshkit.kubernetes import secret_text
 from meshkit.pki import inspect
@@ -133,7 +133,7 @@ def test_official_chart_waits_for_applications(official: FakeFederation) -> None
     inject(eks, "db-0", old, "StatefulSet/db")
     inject(eks, "debug", old)
     with pytest.raises(MeshkitError, match="trust only the old CA") as raised:
-        runner.run(official.context(), OFFICIAL_STEPS)
+        runner.run(official.context(), STEPS_WITH_RESTARTS)
     restart = "kubectl --context eks -n shop rollout restart deployment/web statefulset/db"
     commands = f"{restart} && {restart.replace('restart', 'status')} && meshkit rotate ca"
     assert raised.value.hint == f"restart the pods, then continue on this machine: {commands}"
@@ -145,19 +145,19 @@ def test_official_chart_waits_for_applications(official: FakeFederation) -> None
     assert all(inspect.is_issued_by(official.wan.certificate(name, "consul-server-0"), old) for name in ("aks", "eks"))
     for name in ("web-5d8f-x", "db-0", "debug"):
         inject(eks, name, secret_text(eks.find(CA), "tls.crt"))
-    runner.run(official.next_run(), OFFICIAL_STEPS)
+    runner.run(official.next_run(), STEPS_WITH_RESTARTS)
     check_ca(official, old)
 
 
 def test_plan_names_applications_that_lack_new_ca(official: FakeFederation) -> None:
     def plan() -> list[str]:
-        steps = {step.name: changes for step, changes in runner.plan(official.context(), OFFICIAL_STEPS)}
+        steps = {step.name: changes for step, changes in runner.plan(official.context(), STEPS_WITH_RESTARTS)}
         return [change.what for change in steps["applications"]]
 
     for name in ("api", "web"):
         inject(official.clusters["aks"], name, read_ca(official))
     assert plan() == ["restart of pod shop/api", "restart of pod shop/web"]
-    runner.run(official.context(), OFFICIAL_STEPS[:4])
+    runner.run(official.context(), STEPS_WITH_RESTARTS[:4])
     inject(official.clusters["aks"], "api", read_ca(official))
     assert plan() == ["restart of pod shop/web"]
 
@@ -165,7 +165,7 @@ def test_plan_names_applications_that_lack_new_ca(official: FakeFederation) -> N
 def test_renewal_does_not_use_ca_that_applications_lack(official: FakeFederation) -> None:
     old = read_ca(official)
     inject(official.clusters["eks"], "web", old)
-    runner.run(official.context(), OFFICIAL_STEPS[:4])
+    runner.run(official.context(), STEPS_WITH_RESTARTS[:4])
     with pytest.raises(MeshkitError, match="trust only the old CA"):
         runner.run(official.context(), certificates.STEPS)
     assert inspect.is_issued_by(secret_text(official.clusters["eks"].find(SERVER), "tls.crt"), old)
@@ -179,7 +179,7 @@ def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFe
         aks.put(
             {"kind": "Deployment", "metadata": {"name": name, "namespace": "consul", "labels": labels}, "spec": spec}
         )
-    runner.run(official.context(), OFFICIAL_STEPS)
+    runner.run(official.context(), STEPS_WITH_RESTARTS)
     new = inspect.inspect(read_ca(official)).fingerprint
     restarted = [each["metadata"]["name"] for each in aks.every("Deployment") if new in repr(each)]
     assert restarted == ["consul-connect-injector", "consul-ingress-gateway", "consul-mesh-gateway"]
@@ -188,13 +188,13 @@ def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFe
 @pytest.mark.long
 def test_official_rotation_continues_after_interruptions(official: FakeFederation) -> None:
     killer = Killer(at_write=0)
-    runner.run(official.context(killer=killer), OFFICIAL_STEPS[2:])
+    runner.run(official.context(killer=killer), STEPS_WITH_RESTARTS[2:])
     for place in range(1, killer.writes + 1, 3):
         old = read_ca(official)
         with pytest.raises(Killed):
-            runner.run(official.context(killer=Killer(place)), OFFICIAL_STEPS[2:])
+            runner.run(official.context(killer=Killer(place)), STEPS_WITH_RESTARTS[2:])
         assert official.wan.reaches("aks", "eks"), f"write {place}"
-        runner.run(official.next_run(), OFFICIAL_STEPS[2:])
+        runner.run(official.next_run(), STEPS_WITH_RESTARTS[2:])
         check_ca(official, old)
         assert "draining" not in repr([cluster.every("Pod") for cluster in official.clusters.values()])
 
@@ -204,7 +204,7 @@ def test_api_gateway_gets_new_ca_with_new_deployment(official: FakeFederation) -
     labels = {"gateway.consul.hashicorp.com/managed": "true", "pod-template-hash": "5d8f"}
     official.clusters["eks"].put(pod | {"metadata": pod["metadata"] | {"labels": labels}})
     with pytest.raises(MeshkitError, match="trust only the old CA") as raised:
-        runner.run(official.context(), OFFICIAL_STEPS)
+        runner.run(official.context(), STEPS_WITH_RESTARTS)
     assert raised.value.hint.endswith(": kubectl --context eks -n shop delete deployment/edge && meshkit rotate ca")
     assert "an API gateway is down until" in raised.value.detail
 
@@ -215,10 +215,10 @@ def test_next_run_publishes_saved_ca(official: FakeFederation, monkeypatch: pyte
     assert secret
     with monkeypatch.context() as patched:
         patched.setattr(shared_state, "publish_everywhere", lambda _: None)
-        runner.run(official.context(), OFFICIAL_STEPS[:3])
+        runner.run(official.context(), STEPS_WITH_RESTARTS[:3])
     eks.patch(CA, {"data": secret["data"]})  # as federate does on another machine
     saved = read_ca(official)
-    runner.run(official.next_run(), OFFICIAL_STEPS[:3])
+    runner.run(official.next_run(), STEPS_WITH_RESTARTS[:3])
     assert secret_text(eks.find(CA), "tls.crt") == old + saved.removesuffix(old)
     copy = shared_state.read(official.clusters["aks"], "consul")
     assert copy
@@ -229,7 +229,7 @@ def test_other_machine_creates_third_ca_only_if_key_is_lost(
     official: FakeFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, files = read_ca(official), official.state.export_files()
-    runner.run(official.context(), OFFICIAL_STEPS[:4])
+    runner.run(official.context(), STEPS_WITH_RESTARTS[:4])
     both = read_ca(official)
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(official.state.path.parent / "other"))
     official.state.import_files(files)

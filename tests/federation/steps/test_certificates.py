@@ -12,9 +12,8 @@ from meshkit.backends.base.kube import Ref
 from meshkit.consul import names
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.events import Finished
-from meshkit.federation import runner
+from meshkit.federation import runner, server_reload
 from meshkit.federation.context import Context
-from meshkit.federation.install import server_reload
 from meshkit.federation.steps import certificates
 from meshkit.kubernetes import secret_text
 from meshkit.model.changes import Change

@@ -12,6 +12,7 @@ from fakes.kube import Rollout
 from meshkit.consul import acl, config_entries
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Progress
+from meshkit.federation import components
 from meshkit.federation.install import workloads
 from meshkit.federation.steps import datacenters, gateways, settings, trust
 from meshkit.model.changes import Change
@@ -26,7 +27,7 @@ def world() -> FakeFederation:
     made = FakeFederation()
     for step in (trust, gateways, datacenters):
         step.act(made.context())
-    workloads.wait_until_ready(made.context(), "test", made.federation.primary, workloads.SERVERS)
+    workloads.wait_until_ready(made.context(), "test", made.federation.primary, components.SERVERS)
     return made
 
 

@@ -10,10 +10,11 @@ from fakes.controller import FakeController
 from fakes.federation import FakeFederation
 from fakes.kube import Rollout
 from meshkit.backends.base.kube import Ref
-from meshkit.consul import config_entries, resources
+from meshkit.consul import config_entries
 from meshkit.consul.config_entries import KEEPALIVE
 from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Progress
+from meshkit.federation.charts.official import resources
 from meshkit.federation.steps import settings
 
 PROXY_DEFAULTS = Ref("ProxyDefaults", "global", "consul")

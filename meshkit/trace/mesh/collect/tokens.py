@@ -9,6 +9,7 @@ from functools import partial
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import acl, envoy, names
 from meshkit.errors import MeshkitError
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.kubernetes import secret_text
@@ -84,8 +85,8 @@ def _find_proxy_secret(context: Context, side: PathEnd, pod: Pod, *, is_connecte
 
 
 def _read_secret(context: Context, side: PathEnd, name: str) -> str:
-    """Return a token of the servers. The official chart gives them no token for DNS."""
-    if name == "dns" and context.federation.official:
+    """Return a token of the servers. If the chart gives them no token for DNS, they use the anonymous token."""
+    if name == "dns" and name not in get_chart(context.federation).tokens.names:
         return ANONYMOUS
     secret = secret_text(context.kube[side.datacenter].get(Ref("Secret", names.TOKENS[name], side.namespace)), "token")
     if not SECRET.fullmatch(secret.strip()):

@@ -1,0 +1,65 @@
+"""Check what the light chart needs from the clusters. It has only namespaced objects, and a schema for its values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from meshkit.backends.base.kube import Permission
+from meshkit.errors import MeshkitError
+from meshkit.events import Note
+from meshkit.federation.charts.official import network
+from meshkit.federation.charts.parts import StaleFindings
+from meshkit.federation.context import Context
+from meshkit.model.changes import Change
+from meshkit.model.federation import Datacenter, Federation
+from meshkit.platforms.catalog import get_platform
+
+
+def list_permissions(_: str) -> tuple[Permission, ...]:
+    """Return nothing, because the permissions of every federation are enough."""
+    return ()
+
+
+def check_platform_permissions(*_: object) -> tuple[MeshkitError, ...]:
+    """Return nothing, because the chart has no objects for particular platforms."""
+    return ()
+
+
+def create_notes(_federation: Federation, datacenter: Datacenter, _kubernetes: str) -> Iterator[Note]:
+    """Yield a note if the datacenter's platform runs the chart only after a preparation."""
+    platform = get_platform(datacenter.platform)
+    if platform and platform.light_chart:
+        yield Note(platform.light_chart.replace("NAMESPACE", datacenter.namespace), datacenter.name)
+
+
+def check_values(*_: object) -> tuple[MeshkitError, ...]:
+    """Return nothing, because Helm compares the values with the chart's schema."""
+    return ()
+
+
+def check_rendering(*_: object) -> None:
+    """Do nothing, because the chart needs no download, and has no webhook or CRDs."""
+
+
+def find_stale(*_: object) -> StaleFindings:
+    """Return no findings, because the chart has no hooks or cluster-wide objects that could conflict."""
+    return StaleFindings()
+
+
+def find_obstacles(*_: object) -> tuple[MeshkitError, ...]:
+    """Return nothing, like ``find_stale``."""
+    return ()
+
+
+def delete_stale(_: Context) -> None:
+    """Do nothing, because ``find_stale`` finds nothing."""
+
+
+def plan_network_test(context: Context) -> tuple[Change, ...]:
+    """Return no tests, but the webhooks of a killed run that has tested the network for the official chart."""
+    return network.plan_cleanup(context, network.find_new(context))
+
+
+def run_network_test(context: Context) -> None:
+    """Delete what ``plan_network_test`` returns. The chart needs no connections except those of its gateways."""
+    network.clean_up(context, network.find_new(context))
