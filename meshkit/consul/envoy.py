@@ -184,8 +184,13 @@ def parse_leaf(certs: Document) -> ProxyCertificate | None:
         for chain in (entry.get("cert_chain") or ())[:1]:
             uris = [name["uri"] for name in chain.get("subject_alt_names") or () if "uri" in name]
             if uris:
-                begin, end = (datetime.fromisoformat(chain[name]) for name in ("valid_from", "expiration_time"))
-                found.append(ProxyCertificate(uris[0], begin, end, str(chain.get("serial_number", ""))))
+                begin = datetime.fromisoformat(chain["valid_from"])
+                end = datetime.fromisoformat(chain["expiration_time"])
+                found.append(
+                    ProxyCertificate(
+                        uris[0], not_before=begin, not_after=end, serial=str(chain.get("serial_number", ""))
+                    )
+                )
     return max(found, key=lambda each: each.not_before, default=None)
 
 
@@ -215,9 +220,9 @@ def _parse_cluster(status: Document, settings: Document) -> EnvoyCluster:
     thresholds: Any = (settings.get("circuit_breakers") or {}).get("thresholds") or ({},)
     return EnvoyCluster(
         str(status["name"]),
-        tuple(_parse_endpoint(host) for host in status.get("host_statuses") or ()),
-        get_limit(status, "max_connections") or int(thresholds[0].get("max_connections") or 0),
-        float(str(settings.get("connect_timeout", "5s")).removesuffix("s")),
+        endpoints=tuple(_parse_endpoint(host) for host in status.get("host_statuses") or ()),
+        max_connections=get_limit(status, "max_connections") or int(thresholds[0].get("max_connections") or 0),
+        connect_timeout_s=float(str(settings.get("connect_timeout", "5s")).removesuffix("s")),
     )
 
 

@@ -102,7 +102,12 @@ def _parse_listener(listener: Document, tables: Mapping[str, Document]) -> Itera
                     MAX_DURATION: _get(config, "common_http_protocol_options", "max_stream_duration"),
                 }
                 yield Listener(
-                    port, f"http.{prefix}.", is_public, filters, _parse_timeouts(limits), _parse_routes(table)
+                    port,
+                    prefix=f"http.{prefix}.",
+                    is_public=is_public,
+                    filters=filters,
+                    timeouts=_parse_timeouts(limits),
+                    routes=_parse_routes(table),
                 )
 
 

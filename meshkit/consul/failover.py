@@ -116,8 +116,12 @@ def with_services(proxy_defaults: Entry | None, services: Sequence[str], *, rene
     """Return proxy-defaults with meshkit's extensions for exactly these services. Keep all other extensions."""
     kept = writable(proxy_defaults) if proxy_defaults else create_entry(PROXY_DEFAULTS, GLOBAL)
     others = [each for each in kept.get("EnvoyExtensions") or () if not (_get_own_services(each) or _is_renewal(each))]
-    own = [_create_extension(services, each) for each in ((PATCHES, RENEWAL_PATCHES) if renews else (PATCHES,))]
-    return kept | {"EnvoyExtensions": [*others, *(own if services else [])]}
+    own = []
+    if services:
+        own.append(_create_extension(services, PATCHES))
+        if renews:
+            own.append(_create_extension(services, RENEWAL_PATCHES))
+    return kept | {"EnvoyExtensions": [*others, *own]}
 
 
 def _is_renewal(extension: Entry) -> bool:

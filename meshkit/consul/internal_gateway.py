@@ -34,7 +34,8 @@ def find_problem(datacenter: Datacenter, *, exists: bool) -> MeshkitError | None
         for key, value in datacenter.gateway_annotations.items()
         if key in catalog.internal_annotations
     }
-    for key in (key for key in ours if not is_internal.get(key, True)):
+    if overridden := [key for key in ours if not is_internal.get(key, True)]:
+        key = overridden[0]
         return MeshkitError(
             f'the annotation {key}: "{datacenter.gateway_annotations[key]}" would make the internal gateway public',
             hint=f'remove it from gatewayAnnotations in mesh.yaml, or set it to "{ours[key]}"',
@@ -59,8 +60,13 @@ def find_public_address(service: Manifest | None, resolve: Callable[[str], Itera
     Ignore IPv6, because internal load balancers get global IPv6 addresses too.
     """
     for entry in ((service or {}).get("status", {}).get("loadBalancer") or {}).get("ingress") or ():
-        name = "" if entry.get("ip") else entry.get("hostname")
-        for address in resolve(name) if name else filter(None, [entry.get("ip")]):
+        addresses: Iterable[str] = ()
+        name = ""
+        if entry.get("ip"):
+            addresses = [entry["ip"]]
+        elif name := entry.get("hostname"):
+            addresses = resolve(name)
+        for address in addresses:
             found = ipaddress.ip_address(address)
             if isinstance(found, ipaddress.IPv4Address) and found.is_global:
                 return f"{address} ({name})" if name else str(address)

@@ -22,7 +22,7 @@ def list_envoys(datacenter: Datacenter, pods: Iterable[Manifest]) -> tuple[Envoy
             role = ROLES.get(container["name"])
             image = container.get("image", "")
             if role and (version := get_envoy_version(image)):
-                found.append(EnvoyState(role, image, version, _find_setting(datacenter, role)))
+                found.append(EnvoyState(role, image=image, version=version, setting=_find_setting(datacenter, role)))
     return tuple(dict.fromkeys(found))
 
 

@@ -3,8 +3,8 @@
 Several programs can write to one entry, such as all intentions for a destination. If an entry has changed since it was
 read, the write fails and is repeated with the new entry.
 
-With the light chart, meshkit writes entries through Consul's API. With the official chart, ``resource_store`` writes
-custom resources, because the chart's controller reverts changes through the API or stops syncing.
+With the light chart, meshkit writes entries through Consul's API. With the official chart, its ``ResourceStore``
+writes custom resources, because the chart's controller reverts changes through the API or stops syncing.
 """
 
 from __future__ import annotations
@@ -56,17 +56,25 @@ def _attempt(
     found = entries.read(kind)
     conflicts = []
     written = False
-    for name in found if pending is None else pending:
+    names = tuple(found) if pending is None else pending
+    for name in names:
         held = found.get(name)
         before = held.entry if held else None
         after = change(name, before)
         if after is before:
             continue
-        if entries.write(held, after) if after is not None else held is None or entries.delete(held):
+        if _store(entries, held, after):
             written = True
         else:
             conflicts.append(name)
     return tuple(conflicts), written
+
+
+def _store(entries: ConfigEntryStore, held: StoredEntry | None, after: Manifest | None) -> bool:
+    """Write an entry, or delete it if ``after`` is None. Return False after a conflict."""
+    if after is not None:
+        return entries.write(held, after)
+    return held is None or entries.delete(held)
 
 
 @dataclass(frozen=True)

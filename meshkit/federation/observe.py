@@ -56,7 +56,9 @@ def observe(context: Context, find_drift: Drift = lambda _: ()) -> FederationSta
         _add_drift(results["state", dc.name], results.get(("drift", dc.name), ()), errors.get(("drift", dc.name)))
         for dc in datacenters
     )
-    return FederationState(context.federation.name, context.clock.now(), found, tuple(find_links(found)))
+    return FederationState(
+        context.federation.name, seen_at=context.clock.now(), datacenters=found, links=tuple(find_links(found))
+    )
 
 
 def find_neighbors(datacenters: Sequence[Datacenter]) -> Iterator[tuple[Datacenter, Datacenter]]:
@@ -93,7 +95,7 @@ def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
 
 def create_unreadable_state(dc: Datacenter, error: str) -> DatacenterState:
     """Return the state of a datacenter whose cluster can't be read."""
-    return DatacenterState(dc.name, dc.context, dc.primary, dc.namespace, error=error)
+    return DatacenterState(dc.name, context=dc.context, primary=dc.primary, namespace=dc.namespace, error=error)
 
 
 def _try_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
@@ -119,9 +121,9 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
     pods = kube.list("Pod", dc.namespace, selector=MESH_SELECTOR)
     return DatacenterState(
         dc.name,
-        dc.context,
-        dc.primary,
-        dc.namespace,
+        context=dc.context,
+        primary=dc.primary,
+        namespace=dc.namespace,
         version=kube.version(),
         platform=dc.platform,
         skew_s=(time - now).total_seconds(),
@@ -160,9 +162,16 @@ def _read_gateway(context: Context, kube: Kube, dc: Datacenter, pods: Sequence[M
         port=dc.gateway_port,
         ready=max(0, deployment.get("status", {}).get("readyReplicas", 0) - sum(map(was_ready, pods))),
         desired=deployment["spec"].get("replicas", 0),
-        resolved=context.resolve(address) if gateway.is_hostname(address) else (address,) if address else (),
+        resolved=_resolve(context, address),
         exposed_at=internal_gateway.find_public_address(service, context.resolve) if dc.gateway_internal else "",
     )
+
+
+def _resolve(context: Context, address: str) -> tuple[str, ...]:
+    """Return the IP addresses for a gateway's address, which can be a host name or empty."""
+    if gateway.is_hostname(address):
+        return context.resolve(address)
+    return (address,) if address else ()
 
 
 def _read_certificates(kube: Kube, dc: Datacenter, now: datetime) -> Iterator[CertificateState]:
@@ -173,7 +182,9 @@ def _read_certificates(kube: Kube, dc: Datacenter, now: datetime) -> Iterator[Ce
             info = inspect.inspect(pem)
             is_server = name == SERVER_CERT
             faults = tuple(inspect.find_faults(pem, info.sans, found[CA], now, renew_below=0)) if is_server else ()
-            yield CertificateState(name, info.not_before, info.not_after, info.fingerprint, faults)
+            yield CertificateState(
+                name, not_before=info.not_before, not_after=info.not_after, fingerprint=info.fingerprint, faults=faults
+            )
 
 
 def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:

@@ -26,17 +26,43 @@ from meshkit.fleet.steps import Step, run_steps
 from meshkit.model.changes import Change, StepResult
 
 STEPS = (
-    Step("webhook", "only pods with a sidecar need the injector", webhook.plan, webhook.act, 1, is_independent=True),
-    Step("certificates", "renewed server certificates", certificates.plan, certificates.act, 5, is_independent=True),
-    Step("preflight", "clusters are ready for Consul", preflight.plan, preflight.act, 2),
-    Step("trust", "wrote settings, certificates, keys and tokens", trust.plan, trust.act, 2),
-    Step("gateways", "mesh gateways have load balancers", gateways.plan, gateways.act, 3),
-    Step("datacenters", "installed Consul", datacenters.plan, datacenters.act, 10),
-    Step("settings", "wrote ACLs, proxy defaults and the default-deny intention", settings.plan, settings.act, 1),
-    Step("proxies", "servers, mesh gateways and probes are ready", proxies.plan, proxies.act, 15),
-    Step("verify", "requests pass between all datacenters", verify.plan, verify.act, 4),
-    Step("dns", "pods resolve names under .consul", forwarding.plan, forwarding.act, 60),
-    Step("failover", "services fail over to other datacenters", service_failover.plan, service_failover.act, 10),
+    Step(
+        "webhook",
+        "only pods with a sidecar need the injector",
+        webhook.plan,
+        webhook.act,
+        expected_s=1,
+        is_independent=True,
+    ),
+    Step(
+        "certificates",
+        "renewed server certificates",
+        certificates.plan,
+        certificates.act,
+        expected_s=5,
+        is_independent=True,
+    ),
+    Step("preflight", "clusters are ready for Consul", preflight.plan, preflight.act, expected_s=2),
+    Step("trust", "wrote settings, certificates, keys and tokens", trust.plan, trust.act, expected_s=2),
+    Step("gateways", "mesh gateways have load balancers", gateways.plan, gateways.act, expected_s=3),
+    Step("datacenters", "installed Consul", datacenters.plan, datacenters.act, expected_s=10),
+    Step(
+        "settings",
+        "wrote ACLs, proxy defaults and the default-deny intention",
+        settings.plan,
+        settings.act,
+        expected_s=1,
+    ),
+    Step("proxies", "servers, mesh gateways and probes are ready", proxies.plan, proxies.act, expected_s=15),
+    Step("verify", "requests pass between all datacenters", verify.plan, verify.act, expected_s=4),
+    Step("dns", "pods resolve names under .consul", forwarding.plan, forwarding.act, expected_s=60),
+    Step(
+        "failover",
+        "services fail over to other datacenters",
+        service_failover.plan,
+        service_failover.act,
+        expected_s=10,
+    ),
 )
 
 

@@ -54,8 +54,8 @@ def check_versions(context: Context) -> None:
     members = _read_anywhere(context, lambda consul: consul.wan_members())
     names = (dc.name for dc in context.federation.datacenters)
     versions = {name: find_oldest_version(members, name) for name in names}
-    for problem in failover.find_version_problems(versions):
-        raise problem
+    if problems := list(failover.find_version_problems(versions)):
+        raise problems[0]
 
 
 def resolve(context: Context, service: str, datacenters: Sequence[str]) -> ServiceFailover:

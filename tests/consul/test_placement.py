@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from meshkit.consul.placement import OFFICIAL_PARTS, Placement, get_placement
+from meshkit.consul.placement import Placement, get_placement
+from meshkit.federation.charts.official.values import PLACED_PARTS
+from meshkit.federation.datacenter_values import consul_values, schedule_values
 from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.federation.release_values import consul_values, schedule_values
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter
 
@@ -55,7 +56,7 @@ def test_selector_of_user_replaces_default() -> None:
     federation = from_arguments(["aks", "eks"], chart_version="1.9.11")
     datacenter = replace(federation.primary, values={"server": {"nodeSelector": "pool: infra\n"}})
     values = consul_values(federation, datacenter, ADDRESSES)
-    selectors = [get_value(values, f"{part}.nodeSelector") for part in OFFICIAL_PARTS]
+    selectors = [get_value(values, f"{part}.nodeSelector") for part in PLACED_PARTS]
     assert selectors == ["pool: infra\n", *["kubernetes.io/os: linux"] * 4]
 
 

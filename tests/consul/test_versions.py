@@ -14,8 +14,8 @@ import yaml
 from fakes.federation import described, officially
 from meshkit.consul import envoy_versions, images, upgrades, versions
 from meshkit.federation.charts.official import chart_versions
+from meshkit.federation.datacenter_values import consul_values, probe_values
 from meshkit.federation.install.upgrade_target import apply_target
-from meshkit.federation.release_values import consul_values, probe_values
 from meshkit.lab import images as lab_images
 from meshkit.lab import toolchain
 from meshkit.model.changes import UpgradeTarget

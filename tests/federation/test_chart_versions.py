@@ -12,9 +12,9 @@ from fakes.federation import FakeFederation, described, official_chart, official
 from meshkit.errors import UsageError
 from meshkit.events import Note
 from meshkit.federation import runner
+from meshkit.federation.datacenter_values import consul_values
 from meshkit.federation.desired import defaults, merge
 from meshkit.federation.install.upgrade_target import resolve_target
-from meshkit.federation.release_values import consul_values
 from meshkit.federation.removal import teardown
 from meshkit.federation.upgrade import plan
 from platforms import features

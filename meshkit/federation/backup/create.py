@@ -40,7 +40,9 @@ def create_backup(context: Context) -> tuple[Backup, dict[str, MeshkitError]]:
     found, errors = call_all(calls)
     contents = {name: content for name, (_, content) in found.items()}
     versions = {name: version for name, (version, _) in found.items()}
-    return Backup(context.clock.now(), context.state.export_files(), contents, versions), errors
+    return Backup(
+        context.clock.now(), files=context.state.export_files(), snapshots=contents, versions=versions
+    ), errors
 
 
 def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, spool.Content]:
@@ -58,8 +60,8 @@ def save_automatic_backup(context: Context) -> None:
     Raise MeshkitError if a datacenter can't be read.
     """
     backup, errors = create_backup(context)
-    for error in errors.values():
-        raise error
+    if errors:
+        raise next(iter(errors.values()))
     folder = PrivateFolder(context.state.path / BACKUPS)
     passphrase = folder.read(PASSPHRASE)
     if passphrase is None:
@@ -75,7 +77,7 @@ STEP = Step(
     "saved a backup in the state directory",
     lambda _: (Change("create", "backup in the state directory"),),
     save_automatic_backup,
-    2,
+    expected_s=2,
 )
 """A step that saves a backup before changes that can't be undone."""
 

@@ -3,11 +3,18 @@
 from __future__ import annotations
 
 from meshkit.federation.charts.interface import ConsulChart
-from meshkit.federation.charts.light.chart import LIGHT
-from meshkit.federation.charts.official.chart import OFFICIAL
 from meshkit.model.federation import Federation
 
 
 def get_chart(federation: Federation) -> ConsulChart:
-    """Return a federation's chart. Until ``resolve_defaults`` has chosen one, this is the light chart."""
-    return OFFICIAL if federation.official else LIGHT
+    """Return a federation's chart. Until ``resolve_defaults`` has chosen one, this is the light chart.
+
+    Import it only now, because many commands that import this module need one chart or none.
+    """
+    if federation.official:
+        from meshkit.federation.charts.official.chart import OFFICIAL  # noqa: PLC0415 - for a fast start
+
+        return OFFICIAL
+    from meshkit.federation.charts.light.chart import LIGHT  # noqa: PLC0415 - for a fast start
+
+    return LIGHT

@@ -35,7 +35,9 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
         kube = context.kube[datacenter.name]
         nodes = kube.list("Node", only=NODE_FIELDS)
         features = read_features(kube)
-        signs = ClusterAttributes(kube.api_groups(), kube.version(), nodes, kube.server, datacenter.context)
+        signs = ClusterAttributes(
+            kube.api_groups(), version=kube.version(), nodes=nodes, server=kube.server, context=datacenter.context
+        )
     except MeshkitError as error:
         on_error(datacenter.name, error)
         return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
@@ -59,10 +61,8 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
 
     By default, several servers or gateways are used only if each can run on its own node.
     """
-    for_servers, for_gateways = (
-        max(len(capacity.find_nodes(get_placement(datacenter, part))), SERVERS if capacity.autoscaled else 0)
-        for part in ("server", "meshGateway")
-    )
+    for_servers = _count_nodes(capacity, datacenter, "server")
+    for_gateways = _count_nodes(capacity, datacenter, "meshGateway")
     servers = datacenter.servers or (SERVERS if for_servers >= SERVERS else 1)
     gateways = datacenter.gateways or (GATEWAYS if for_gateways >= GATEWAYS else 1)
     nodes = for_gateways if datacenter.servers else for_servers
@@ -78,6 +78,12 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
         text += f". To choose {other}, use {' and '.join(chosen)}, or mesh.yaml"
         context.observe(Note(text, datacenter.name))
     return replace(datacenter, servers=servers, gateways=gateways)
+
+
+def _count_nodes(capacity: Capacity, datacenter: Datacenter, part: str) -> int:
+    """Return the number of nodes for a part's pods. A cluster that adds nodes has enough for the default numbers."""
+    nodes = len(capacity.find_nodes(get_placement(datacenter, part)))
+    return max(nodes, SERVERS) if capacity.autoscaled else nodes
 
 
 def _format(number: int, what: str) -> str:

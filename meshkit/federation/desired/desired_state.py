@@ -88,7 +88,7 @@ def from_arguments(caller: Caller, clusters: Sequence[str], name: str, options: 
         if len(matched) >= build.MIN_CLUSTERS:
             raise _create_unnamed_error(name, members)
         guessed = set(matched.values())  # the user may not know the federation
-    return DesiredState(federation, state, named, frozenset(guessed - members.keys()))
+    return DesiredState(federation, state=state, named=named, guessed=frozenset(guessed - members.keys()))
 
 
 def _create_unnamed_error(name: str, members: Collection[str]) -> UsageError:

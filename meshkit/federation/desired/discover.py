@@ -35,7 +35,7 @@ def discover(kube: Mapping[str, Kube], namespace: str, *, partial: bool = False)
     ``partial``, ignore clusters that are in no federation and datacenters without a context, to remove the rest of a
     federation.
     """
-    markers, errors = read_markers(kube.__getitem__, tuple(kube), namespace)
+    markers, errors = read_markers(lambda name: kube[name], tuple(kube), namespace)
     for error in errors.values():
         if not isinstance(error, UnreachableError):
             raise error

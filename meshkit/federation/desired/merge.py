@@ -194,7 +194,8 @@ def _refuse_federation_changes(named: Federation, known: Federation, primary: st
 def describe(before: Federation, after: Federation) -> Iterator[str]:
     """Yield a line for each difference between two desired states. Ignore kubeconfig contexts."""
     yield from _compare(before, after, "")
-    old, new = ({dc.name: dc for dc in federation.datacenters} for federation in (before, after))
+    old = {dc.name: dc for dc in before.datacenters}
+    new = {dc.name: dc for dc in after.datacenters}
     yield from (f"{name}: left the federation" for name in old if name not in new)
     for name, dc in new.items():
         if name in old:

@@ -99,7 +99,13 @@ def read(kube: Kube, dc: Datacenter) -> Configuration:
     current = _get_section(found, section).get(key)
     if setting.format == "stub-domains" and _has_users_stub_domain(found, current, address):
         return Configuration(
-            setting, address, found, current, enabled=current, disabled=current, user_object=str(blank.ref)
+            setting,
+            address=address,
+            found=found,
+            current=current,
+            enabled=current,
+            disabled=current,
+            user_object=str(blank.ref),
         )
     main = _get_section(configs.get("coredns"), "data").get(corefile.MAIN, "")
     edit = zone.EDITORS[setting.format]
@@ -123,7 +129,9 @@ def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False) -> bo
     """Add or remove meshkit's entry, which forwards over TCP unless ``udp`` is set. Return whether anything changed."""
     for _ in range(ATTEMPTS):
         seen = read(kube, dc)
-        value = (zone.use_udp(seen.enabled) if udp else seen.enabled) if enabled else seen.disabled
+        value = seen.disabled
+        if enabled:
+            value = zone.use_udp(seen.enabled) if udp else seen.enabled
         if value == seen.current:
             return False
         try:
@@ -155,10 +163,12 @@ def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, 
 
     Only the Corefile and its imports count. The ConfigMaps also contain hosts files, zone files and backups.
     """
-    files, custom = (
-        {key: replaced.get(key, text) for key, text in _get_section(configs.get(name), "data").items()}
-        for name in ("coredns", "coredns-custom")
-    )
+
+    def get_files(name: str) -> dict[str, str]:
+        return {key: replaced.get(key, text) for key, text in _get_section(configs.get(name), "data").items()}
+
+    files = get_files("coredns")
+    custom = get_files("coredns-custom")
     if corefile.has_zone(corefile.expand_imports(files, {})):
         return "configmap/coredns"
     return "configmap/coredns-custom" if corefile.has_zone(corefile.expand_imports(files, custom)) else ""

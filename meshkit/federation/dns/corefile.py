@@ -32,7 +32,12 @@ def expand_imports(files: Mapping[str, str], custom: Mapping[str, str]) -> str:
             continue
         imports += 1
         folder, _, pattern = words[-1].strip('"').rpartition("/")
-        found = custom if "custom" in folder else {**custom, **files} if pattern == "*.server" else files
+        if "custom" in folder:
+            found = custom
+        elif pattern == "*.server":
+            found = {**custom, **files}
+        else:
+            found = files
         for name, text in sorted(found.items(), reverse=True):
             if name != MAIN and fnmatchcase(name, pattern):
                 waiting += list(_split_lines(text))[::-1]

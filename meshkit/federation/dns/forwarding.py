@@ -140,7 +140,12 @@ def find_failure(context: Context, source: Datacenter, *, server: str = SYSTEM, 
     names = {f"consul.service.{dc.name}.consul": dc.name for dc in context.federation.datacenters}
     target = partial(DnsTarget, server=server, transport=transport)
     probes = tuple(
-        Probe(name, Series(source.name, dc, "consul", "dns"), target(f"{name}."), timeout_s=LOOKUP_TIMEOUT_S)
+        Probe(
+            name,
+            Series(source=source.name, destination=dc, service="consul", probe="dns"),
+            target(f"{name}."),
+            timeout_s=LOOKUP_TIMEOUT_S,
+        )
         for name, dc in names.items()
     )
     windows, missing = runs.collect_windows(context, ProbePlan({source.name: probes}), RunLength(count=1))

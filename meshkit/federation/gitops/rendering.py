@@ -18,7 +18,7 @@ from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.consul.values import Values
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.events import Note
-from meshkit.federation import manifests, release_values
+from meshkit.federation import datacenter_values, manifests
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts, releases
@@ -144,13 +144,13 @@ def _render_datacenter(
     consul = RenderedRelease(
         CONSUL_RELEASE,
         find_consul_chart(federation),
-        release_values.consul_values(federation, datacenter, addresses),
+        datacenter_values.consul_values(federation, datacenter, addresses),
         argocd_values=get_chart(federation).argocd_values,
     )
     probe = RenderedRelease(
         PROBE_RELEASE,
         ChartSource(PROBE_RELEASE, local=charts.get_probe_chart()),
-        release_values.probe_values(federation, datacenter, probe_agent.get_archive_name()),
+        datacenter_values.probe_values(federation, datacenter, probe_agent.get_archive_name()),
     )
     return RenderedDatacenter(
         datacenter,

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from meshkit.deploy.helm_releases import (
-    get_charts_directory,
-)
+from meshkit.deploy.helm_releases import get_charts_directory
 
 
 def get_probe_chart() -> Path:

@@ -52,12 +52,9 @@ def replace_pods(context: Context, task: str, datacenter: Datacenter, reason: st
 
 def is_interrupted(context: Context, datacenter: Datacenter) -> bool:
     """Return whether a replacement is unfinished."""
-    if gateway_rollout.is_paused(context, datacenter):
+    if gateway_rollout.is_paused(context, datacenter) or gateway_pods.list_pods(context, datacenter, DRAINING_LABEL):
         return True
-    registration = get_chart(context.federation).gateways.registration
-    return bool(
-        gateway_pods.list_pods(context, datacenter, DRAINING_LABEL) or registration.list_abandoned(context, datacenter)
-    )
+    return bool(get_chart(context.federation).gateways.registration.list_abandoned(context, datacenter))
 
 
 def finish_interrupted(context: Context, task: str, datacenter: Datacenter) -> None:
@@ -71,10 +68,11 @@ def finish_interrupted(context: Context, task: str, datacenter: Datacenter) -> N
             kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
         else:
             _drain(context, task, datacenter, pod)
-    for pod in get_chart(context.federation).gateways.registration.list_abandoned(context, datacenter):
-        # The old pod is gone, so the controller deletes this pod's entry and token. The label wouldn't restore them.
+    registration = get_chart(context.federation).gateways.registration
+    for pod in registration.list_abandoned(context, datacenter):
+        # The old pod is gone, so the chart deletes this pod's entry and token. A handover wouldn't restore them.
         kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
-    get_chart(context.federation).gateways.registration.delete_unused_tokens(context, datacenter)
+    registration.delete_unused_tokens(context, datacenter)
 
 
 def _detach(context: Context, datacenter: Datacenter, pod: Manifest) -> None:
@@ -96,7 +94,7 @@ def _detach_all(context: Context, task: str, datacenter: Datacenter) -> None:
 def _drain(context: Context, task: str, datacenter: Datacenter, old: Manifest) -> None:
     """Delete a detached pod after its replacement has taken over all new connections."""
     name = old["metadata"]["name"]
-    handover = Handover(context, task, datacenter, old["metadata"]["name"])
+    handover = Handover(context, task, datacenter, old=name)
     needed = _count_needed(context, datacenter, name)
     registration = get_chart(context.federation).gateways.registration
 
@@ -118,7 +116,8 @@ def _count_needed(context: Context, datacenter: Datacenter, old: str) -> int:
     deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
     replicas = int(deployment["spec"]["replicas"]) if deployment else 0
     detached = gateway_pods.list_pods(context, datacenter, f"{GATEWAY_SELECTOR},{DRAINING_LABEL}")
-    return max(replicas - sum(is_ready(pod) for pod in detached if pod["metadata"]["name"] != old), min(replicas, 1))
+    standing_in = sum(is_ready(pod) for pod in detached if pod["metadata"]["name"] != old)
+    return max(replicas - standing_in, 1) if replicas else 0
 
 
 def _start_new_pods(context: Context, datacenter: Datacenter, old: Manifest, needed: int) -> str:

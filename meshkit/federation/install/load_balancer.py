@@ -133,7 +133,8 @@ class Handover:
 
     def _connect(self, source: Datacenter) -> None:
         kube = self._context.kube[source.name]
-        gateway, server = (_find_ready_pod(kube, source, each) for each in (GATEWAY_SELECTOR, SERVER_SELECTOR))
+        gateway = _find_ready_pod(kube, source, GATEWAY_SELECTOR)
+        server = _find_ready_pod(kube, source, SERVER_SELECTOR)
         if gateway is None or server is None:
             return
         address = host_port(gateway["status"]["podIP"], GATEWAY_CONTAINER_PORT)

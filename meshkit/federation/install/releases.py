@@ -14,7 +14,7 @@ from meshkit.consul import gateway
 from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.federation import manifests, node_loss, release_values
+from meshkit.federation import datacenter_values, manifests, node_loss
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts
@@ -36,13 +36,13 @@ HINT = "check that the output of meshkit render is committed, and that Argo CD, 
 def create_consul_spec(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> ReleaseSpec:
     """Return the desired state of the Consul release. ``addresses`` are the gateways' addresses by datacenter."""
     federation = context.federation.with_chart_of(datacenter)
-    rendered = release_values.consul_values(federation, datacenter, addresses)
+    rendered = datacenter_values.consul_values(federation, datacenter, addresses)
     return ReleaseSpec(CONSUL_RELEASE, get_chart(federation).source.get_path(federation), rendered)
 
 
 def create_probe_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
     """Return the desired state of the probe's release."""
-    rendered = release_values.probe_values(
+    rendered = datacenter_values.probe_values(
         context.federation.with_chart_of(datacenter), datacenter, probe_agent.get_archive_name()
     )
     return ReleaseSpec(PROBE_RELEASE, charts.get_probe_chart(), rendered)

@@ -186,7 +186,7 @@ def _validate(
     clusters = {name: entry.extract() for name, entry in form.datacenters.items() if entry.cloud}
     paths = tuple(dict.fromkeys(folder / each for each in form.applications if each != DIGITS))
     digits = tuple(form.datacenters)[:MIN_CLUSTERS] if DIGITS in form.applications else ()
-    return MeshFile(federation, clusters, form.state, paths, digits), []
+    return MeshFile(federation, clusters=clusters, backend=form.state, applications=paths, digits=digits), []
 
 
 def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Iterator[Problem]:
@@ -212,8 +212,12 @@ def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Itera
 
 
 def _check_failover(failover: Any, datacenters: Mapping[str, Any]) -> Iterator[Problem]:
-    for service, targets in failover.items() if isinstance(failover, Mapping) else ():
-        for name in targets if isinstance(targets, list) else ():
+    if not isinstance(failover, Mapping):
+        return
+    for service, targets in failover.items():
+        if not isinstance(targets, list):
+            continue
+        for name in targets:
             if isinstance(name, str) and name not in datacenters:
                 hint = f"use one of the datacenters: {', '.join(datacenters)}"
                 yield Problem(("failover", service), f'there is no datacenter "{name}"', hint)

@@ -42,7 +42,9 @@ def choose_chart(data: Mapping[str, Any], folder: Path) -> ChartDescription:
 
 def problems(data: Mapping[str, Any], folder: Path) -> Iterator[Problem]:
     """Yield the problems of the keys ``chart``, ``chartVersion`` and ``chartRepo``."""
-    chart, version, repository = (_text(data, key) for key in ("chart", "chartVersion", "chartRepo"))
+    chart = _text(data, "chart")
+    version = _text(data, "chartVersion")
+    repository = _text(data, "chartRepo")
     chart = find_kind(chart, folder) or chart
     found = ChartDescription(chart)
     if chart not in _BY_NAME:

@@ -126,14 +126,14 @@ class ExposeSchema(SchemaModel):
         """Return the entry in the form of the command's arguments."""
         jwt = Jwt(self.jwtIssuer, tuple(self.jwtAudiences), self.jwtKeys)
         return ExposeRequest(
-            self.services,
-            self.to,
-            self.name,
-            self.ports,
-            self.protocols,
-            self.host,
-            self.allowNamespaces,
-            None if jwt == Jwt("") else jwt,
+            services=self.services,
+            to=self.to,
+            name=self.name,
+            ports=self.ports,
+            protocols=self.protocols,
+            host=self.host,
+            allowed=self.allowNamespaces,
+            jwt=None if jwt == Jwt("") else jwt,
             allowed_ranges=self.allowRanges if "allowRanges" in self.model_fields_set else None,
             outage=self.surviveOutage or None,
             overflow=self.overflowOn if "overflowOn" in self.model_fields_set else None,

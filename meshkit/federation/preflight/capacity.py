@@ -139,10 +139,10 @@ def _read_node(node: Manifest) -> NodeCapacity:
     given = (node.get("status") or {}).get("allocatable") or {}
     return NodeCapacity(
         str(node["metadata"]["name"]),
-        parse_quantity(given.get("cpu", 0)),
-        parse_quantity(given.get("memory", 0)),
-        node["metadata"].get("labels") or {},
-        (node.get("spec") or {}).get("taints") or (),
+        cpu=parse_quantity(given.get("cpu", 0)),
+        memory=parse_quantity(given.get("memory", 0)),
+        labels=node["metadata"].get("labels") or {},
+        taints=(node.get("spec") or {}).get("taints") or (),
     )
 
 

@@ -225,10 +225,15 @@ def _find_port_holders(services: Sequence[Manifest], datacenter: Datacenter) -> 
 
 def _find_platform_refusals(kube: Kube, datacenter: Datacenter) -> tuple[str, ...]:
     """Return the resources that the official chart needs on this platform and that the credentials can't create."""
-    found = get_platform(datacenter.platform)
-    wanted = (name.partition(".") for name in (found.permissions if found else ()))
-    pairs = ((resource, group) for resource, _, group in wanted)
-    return tuple(f"{r}.{g}" for r, g in pairs if not kube.can(Permission("create", r, g)))
+    platform = get_platform(datacenter.platform)
+    if platform is None:
+        return ()
+    refused = []
+    for name in platform.permissions:
+        resource, _, group = name.partition(".")
+        if not kube.can(Permission("create", resource, group)):
+            refused.append(f"{resource}.{group}")
+    return tuple(refused)
 
 
 def _find_foreign_consul(servers: Sequence[Manifest], managed: set[str]) -> tuple[str, ...]:

@@ -29,7 +29,7 @@ def find_path(context: Context, pair: Pair) -> Path:
     pods = {dc: find_agent_pod(context, dc) for dc in pair}
 
     def locate(dc: Datacenter, container: str) -> Container:
-        return Container(context.kube[dc.name], dc.namespace, pods[dc], container)
+        return Container(context.kube[dc.name], namespace=dc.namespace, pod=pods[dc], name=container)
 
     # After a datacenter has left, the ports change as soon as the probe is updated.
     pod = context.kube[here.name].get(Ref("Pod", pods[here], here.namespace)) or {}
@@ -60,7 +60,8 @@ def find_undecided(context: Context, pairs: Sequence[Pair]) -> Sequence[Pair]:
     for pair in pairs:
         intention = temporary_intentions.find_deciding_intention(entries, pair)
         if pair not in undecided and intention and intention.action == "deny":
-            source, destination = (probe_service(dc.name) for dc in pair)
+            source = probe_service(pair[0].name)
+            destination = probe_service(pair[1].name)
             raise MeshkitError(
                 f"an intention denies connections from {source} to {destination}",
                 hint=f"allow them: meshkit allow {source} {destination}",
@@ -83,5 +84,7 @@ def allow(context: Context, pairs: Sequence[Pair], lasts_s: float, notes: list[s
 def _list_gateways(context: Context, dc: Datacenter, *, is_exit: bool) -> Iterator[Proxy]:
     kube = context.kube[dc.name]
     for pod in filter(is_ready, kube.list("Pod", dc.namespace, selector=GATEWAY_SELECTOR)):
-        container = Container(kube, dc.namespace, get_name(pod), "mesh-gateway")  # the name in both charts
+        container = Container(
+            kube, namespace=dc.namespace, pod=get_name(pod), name="mesh-gateway"
+        )  # the name in both charts
         yield Proxy(f"mesh gateway {container.pod} in {dc.name}", container, is_exit=is_exit)

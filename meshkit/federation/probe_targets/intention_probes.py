@@ -116,9 +116,9 @@ def _create_spec(source: str, there: str, service: str, identity: str, allowed: 
     target = {"service": service} | ({"as": identity} if identity else {})
     return ProbeSpec(
         f"{NAME_PREFIX} {identity or probe_service(source)}",
-        SERVICE,
-        (source,),
-        (there,),
+        kind=SERVICE,
+        sources=(source,),
+        destinations=(there,),
         target=target,
         expect=(REACHABLE if allowed else REFUSED,),
     )

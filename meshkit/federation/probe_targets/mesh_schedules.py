@@ -13,9 +13,9 @@ from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
+from meshkit.federation.datacenter_values import schedule_values
 from meshkit.federation.probe_targets import targets
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
-from meshkit.federation.release_values import schedule_values
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent, schedules

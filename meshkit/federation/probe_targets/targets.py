@@ -95,7 +95,11 @@ class _Builder:
                 if source == LOCAL and layer in CLUSTER_LAYERS:
                     self._note(f"layer {layer} is not probed from this machine, because its probes start in a cluster")
                 elif target := self._create_layer_target(layer, source, there):
-                    self._add_probe(entry, Series(source, there.name, probe_service(there.name), layer), target)
+                    self._add_probe(
+                        entry,
+                        Series(source=source, destination=there.name, service=probe_service(there.name), probe=layer),
+                        target,
+                    )
 
     def _create_layer_target(self, layer: str, source: str, there: Datacenter) -> ProbeTarget | None:
         if layer == RPC:
@@ -160,7 +164,9 @@ class _Builder:
                 self._identities.setdefault(source, set()).add(identity)
                 speaks["identity"] = identity
             if target := self._create_sidecar_target(source, there, service, **speaks):
-                self._add_probe(entry, Series(source, there.name, service, entry.name), target)
+                self._add_probe(
+                    entry, Series(source=source, destination=there.name, service=service, probe=entry.name), target
+                )
 
     def _find_destinations(self, entry: ProbeSpec, source: str, *, with_own: bool = False) -> Iterator[Datacenter]:
         """Yield the named destinations, or all other datacenters by default.

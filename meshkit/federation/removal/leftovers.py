@@ -140,7 +140,9 @@ def _describe(context: Context, dc: Datacenter) -> str:
         objects.remove(gateway)
         parts.append(f"load balancer {GATEWAY_SERVICE}")
     counts = Counter(name.partition("/")[0] for name in objects)
-    parts += (f"{counts[kind]} {noun}{'s' * (counts[kind] > 1)}" for kind, noun in NOUNS.items() if counts[kind])
+    for kind, noun in NOUNS.items():
+        if count := counts[kind]:
+            parts.append(f"{count} {noun}s" if count > 1 else f"1 {noun}")
     text = f"{', '.join(parts)} in namespace {dc.namespace}"
     if outside := get_chart(context.federation).removal.describe_cluster_objects(kube):
         text += f", and {outside}"

@@ -146,9 +146,15 @@ def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[str]:
     """Yield meshkit's objects that are still in a cluster, as kind/name."""
     for ref in (*deleted_data.list_secrets(context, datacenter), *deleted_data.list_claims(context, datacenter)):
         yield str(ref)
-    managed = ((kind, MANAGED_SELECTOR) for kind in ("Service", "ConfigMap"))
-    pods = (("Pod", selector) for selector in (SERVER_SELECTOR, GATEWAY_SELECTOR, PROBES_OBJECTS))
-    for kind, selector in (*managed, ("ConfigMap", PROBES_OBJECTS), *pods):
+    selections = (
+        ("Service", MANAGED_SELECTOR),
+        ("ConfigMap", MANAGED_SELECTOR),
+        ("ConfigMap", PROBES_OBJECTS),
+        ("Pod", SERVER_SELECTOR),
+        ("Pod", GATEWAY_SELECTOR),
+        ("Pod", PROBES_OBJECTS),
+    )
+    for kind, selector in selections:
         for found in context.kube[datacenter.name].list(kind, datacenter.namespace, selector=selector):
             yield f"{kind.lower()}/{found['metadata']['name']}"
 

@@ -43,13 +43,15 @@ def create_steps(federation: Federation, name: str, backup: Backup) -> tuple[Ste
     actions = RestoreActions(create_release=_create_spec, restart_clients=_restart_clients)
     checks = []
     if federation.gitops and _needs_closed_gateway(federation, datacenter):
-        checks.append(Step("gitops", "", _require_closed_gateway, lambda _: None, 1, is_independent=True))
+        checks.append(Step("gitops", "", _require_closed_gateway, lambda _: None, expected_s=1, is_independent=True))
     restore = partial(_restore, datacenter, backup, actions)
     return (
         *checks,
         *(step for step in STEPS if step.name in BEFORE),
-        Step("servers", f"installed Consul in {name}", lambda _: (servers,), partial(_install, datacenter), 15),
-        Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, 5),
+        Step(
+            "servers", f"installed Consul in {name}", lambda _: (servers,), partial(_install, datacenter), expected_s=15
+        ),
+        Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, expected_s=5),
         *(step for step in STEPS if step.name == datacenters.TASK),
         *chart.restore.create_steps(federation, datacenter, actions),
         *(step for step in STEPS if step.name not in {*BEFORE, datacenters.TASK}),

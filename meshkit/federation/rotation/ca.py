@@ -125,16 +125,16 @@ def _distribute(context: Context, trusted: str) -> None:
     context.each(write)
 
 
-TRUST = Step("trust", "all datacenters trust a new CA", _plan, _create, 5)
-REVOKE = Step("revoke", "revoked the old CA", lambda _: (Change("delete", "old CA"),), _revoke, 5)
+TRUST = Step("trust", "all datacenters trust a new CA", _plan, _create, expected_s=5)
+REVOKE = Step("revoke", "revoked the old CA", lambda _: (Change("delete", "old CA"),), _revoke, expected_s=5)
 RESTART = Change("update", "injectors and gateways, which restart one after the other")
 STEPS = (CHECK, BACKUP, TRUST, certificates.REPLACE, REVOKE)
 STEPS_WITH_RESTARTS = (
     CHECK,
     BACKUP,
     replace(TRUST, plan=_plan_with_key),
-    Step("restart", "restarted injectors and gateways", lambda _: (RESTART,), _restart, 60),
-    Step("applications", "all applications trust the new CA", _plan_applications, _check_applications, 1),
+    Step("restart", "restarted injectors and gateways", lambda _: (RESTART,), _restart, expected_s=60),
+    Step("applications", "all applications trust the new CA", _plan_applications, _check_applications, expected_s=1),
     certificates.REPLACE,
     replace(REVOKE, expected_s=60),
 )

@@ -29,7 +29,7 @@ def _act(context: Context) -> None:
     roll_out(context, replace, keep_going=True)
 
 
-REPLACE = Step(certificates.TASK, "replaced server certificates", _plan, _act, 5)
+REPLACE = Step(certificates.TASK, "replaced server certificates", _plan, _act, expected_s=5)
 STEPS = (CHECK, BACKUP, REPLACE)
 
 DUE_STEPS = tuple(step for step in FEDERATE_STEPS if step.name == certificates.TASK)

@@ -63,12 +63,14 @@ def _advance(context: Context, key: str, stage: Stage) -> str:
         if reason := _find_missing(members, {_get_pool(ring): ring.used for ring in rings}, key, "used by"):
             consul.use_gossip_key(key)
             return reason
+        if stage != "alone":
+            return ""
         others = {other for ring in rings for other in ring.installed} - {key}
-        for other in others if stage == "alone" else ():
+        for other in others:
             consul.remove_gossip_key(other)
     except RejectedError as error:
         return error.text  # a server did not respond in time
-    return "old gossip key not removed yet" if others and stage == "alone" else ""
+    return "old gossip key not removed yet" if others else ""
 
 
 def _find_missing(members: Mapping[str, int], keys: Mapping[str, Mapping[str, int]], key: str, state: str) -> str:

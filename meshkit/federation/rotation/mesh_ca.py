@@ -62,8 +62,8 @@ def _find_pending(context: Context) -> str:
         if found["RootCert"] != newest["RootCert"] or not any(issued):
             return f"{dc.name} has no intermediate CA from the new root yet"
     certificates, errors = list_certificates(context)
-    for error in errors:
-        raise error
+    if errors:
+        raise errors[0]
     old = [each for each in certificates if each.kind == "proxy" and each.not_before < root.not_before - SKEW]
     return f"{old[0].datacenter}: pod {old[0].owner} has no new certificate yet" if old else ""
 
@@ -76,12 +76,12 @@ def _get_active_root(context: Context, datacenter: str) -> Manifest:
 STEPS = (
     CHECK,
     BACKUP,
-    Step("root", "created a new root CA", _plan, _create_root, 1),
+    Step("root", "created a new root CA", _plan, _create_root, expected_s=1),
     Step(
         "renew",
         "renewed the certificates of sidecars and gateways",
         lambda _: (Change("replace", "certificates of sidecars and gateways"),),
         _wait,
-        40,
+        expected_s=40,
     ),
 )

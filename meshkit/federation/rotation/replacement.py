@@ -50,7 +50,7 @@ class Replacement:
         def act(context: Context) -> None:
             _save(context, lambda secrets: secrets.prepare(self.names))
 
-        return Step("create", f"created new {self.title}", plan, act, 1)
+        return Step("create", f"created new {self.title}", plan, act, expected_s=1)
 
     def distribute(
         self, name: str, result: str, change: Change, act: Callable[[Context], None], expected_s: float
@@ -60,7 +60,7 @@ class Replacement:
         def plan(context: Context) -> tuple[Change, ...]:
             return () if self.names <= read_secrets(context).retired.keys() else (change,)
 
-        return Step(name, result, plan, act, expected_s)
+        return Step(name, result, plan, act, expected_s=expected_s)
 
     def switch(self) -> Step[Context]:
         """Return the step that writes the new values to the Secrets of all clusters."""
@@ -71,7 +71,7 @@ class Replacement:
             context.each(lambda dc: _write_secrets(context, dc, secrets))
 
         change = Change("update", f"Secrets with the {self.title}")
-        return Step("secrets", "updated Secrets in all clusters", lambda _: (change,), act, 1)
+        return Step("secrets", "updated Secrets in all clusters", lambda _: (change,), act, expected_s=1)
 
     def revoke(self, act: Callable[[Context], None], expected_s: float) -> Step[Context]:
         """Return the last step, which deletes the old values.
@@ -85,7 +85,7 @@ class Replacement:
             shared_state.publish_everywhere(context)
 
         change = Change("delete", f"old {self.title}")
-        return Step("revoke", f"revoked old {self.title}", lambda _: (change,), finish, expected_s)
+        return Step("revoke", f"revoked old {self.title}", lambda _: (change,), finish, expected_s=expected_s)
 
 
 def limit_timeout(context: Context) -> Context:
@@ -120,8 +120,13 @@ def _check(context: Context) -> None:
     # pool until another server contacts it, which can take more than a minute.
     secrets = context.state.secrets()
     is_interrupted = secrets and secrets.retired.keys() & TOKEN_NAMES
-    is_patient = is_interrupted or any(context.try_each(partial(_has_returned_server, context))[0].values())
+    is_patient = is_interrupted or _has_any_returned_server(context)
     verify.verify_pairs(context if is_patient else limit_timeout(context), ())
+
+
+def _has_any_returned_server(context: Context) -> bool:
+    found, _ = context.try_each(partial(_has_returned_server, context))
+    return any(found.values())
 
 
 def _has_returned_server(context: Context, dc: Datacenter) -> bool:
@@ -129,7 +134,8 @@ def _has_returned_server(context: Context, dc: Datacenter) -> bool:
     kube = context.kube[dc.name]
     starts = [get_latest_start(pod) for pod in kube.list("Pod", dc.namespace, selector=SERVER_SELECTOR)]
     since = kube.clock() - timedelta(seconds=REJOIN_S)
-    return len({start is None or start > since for start in starts}) > 1
+    are_new = [start is None or start > since for start in starts]
+    return any(are_new) and not all(are_new)
 
 
 CHECK = Step(
@@ -137,7 +143,7 @@ CHECK = Step(
     "all datacenters are healthy",
     lambda _: (Change("verify", "the health of all datacenters"),),
     _check,
-    2,
+    expected_s=2,
 )
 """Check that all datacenters are healthy.
 

@@ -109,6 +109,6 @@ STEPS = (
     TOKENS.create(),
     TOKENS.distribute("replicate", "all datacenters accept the new ACL tokens", REPLICATE, _replicate, 3),
     TOKENS.switch(),
-    Step("restart", "restarted servers, mesh gateways and probes", lambda _: (RESTART,), _restart, 60),
+    Step("restart", "restarted servers, mesh gateways and probes", lambda _: (RESTART,), _restart, expected_s=60),
     TOKENS.revoke(_revoke, 3),
 )

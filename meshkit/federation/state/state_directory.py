@@ -292,8 +292,9 @@ class State:
             self._check_format()
             if self._last_identity not in ((), (self._folder.read(IDENTITY),)):
                 raise create_conflict_error()
-            for name, content in tuple(self._newer.items()) if self.is_confirmed else ():
-                self._write(name, content)
+            if self.is_confirmed:
+                for name, content in tuple(self._newer.items()):
+                    self._write(name, content)
             yield
 
     def _check_format(self) -> None:

@@ -134,7 +134,8 @@ def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, se
     ours = context.state.server_certificate(datacenter.name)
     if secret is None or certificate is None:
         return
-    pem, key = (base64.b64decode(secret["data"].get(name, "")).decode() for name in ("tls.crt", "tls.key"))
+    pem = base64.b64decode(secret["data"].get("tls.crt", "")).decode()
+    key = base64.b64decode(secret["data"].get("tls.key", "")).decode()
     sans = server_names.create_sans(profiles.load("server"), datacenter)
     if not inspect.is_pair(pem, key) or any(inspect.find_faults(pem, sans, certificate, now)):
         return

@@ -48,7 +48,7 @@ def create_plan(context: Context, target: UpgradeTarget, *, partial: bool = Fals
         except UnreachableError as error:
             if partial:
                 context.observe(Note(f"the installed version is unknown: {error.text}", dc.name))
-                return InstalledVersion("", "", 0, error.text)
+                return InstalledVersion(consul="", chart="", revision=0, error=error.text)
             if not dc.primary:
                 error.hint = f"remove the datacenter if its cluster was deleted: meshkit leave {dc.name} --unreachable"
             raise
@@ -57,7 +57,7 @@ def create_plan(context: Context, target: UpgradeTarget, *, partial: bool = Fals
 
     running = context.each(read)
     moves = tuple(
-        DatacenterUpgrade(dc, apply_target(federation, dc, target), running[dc.name], target)
+        DatacenterUpgrade(dc, wanted=apply_target(federation, dc, target), before=running[dc.name], target=target)
         for group in get_groups(context)
         for dc in group
     )

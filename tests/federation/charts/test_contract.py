@@ -20,7 +20,7 @@ from meshkit.backends.helm import HelmClient
 from meshkit.consul import config_entries, names
 from meshkit.consul.config_entries import Intention
 from meshkit.errors import UsageError
-from meshkit.federation import compare_and_set, components, manifests, release_values, runner
+from meshkit.federation import compare_and_set, components, datacenter_values, manifests, runner
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.charts.description import read_chart
 from meshkit.federation.charts.interface import ConsulChart
@@ -114,7 +114,7 @@ def test_server_api_comes_from_chart_or_from_meshkit(chart, datacenter, rendered
 
 def test_cluster_gets_exactly_the_secrets_that_values_name(chart, federation, datacenter, values):
     created = manifests.create_secrets(datacenter, "CA", ("C", PrivateKey("K")), SECRETS, chart.tokens)
-    named = {*find_secret_names(values), *find_secret_names(release_values.probe_values(federation, datacenter, ""))}
+    named = {*find_secret_names(values), *find_secret_names(datacenter_values.probe_values(federation, datacenter, ""))}
     assert {secret["metadata"]["name"] for secret in created} == named
 
 

@@ -14,8 +14,8 @@ from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul.names import ENDPOINTS_CONTROLLER, LOCAL_AUTH_METHOD, auth_method
 from meshkit.errors import DeadlineError
 from meshkit.federation import runner
+from meshkit.federation.charts.official.gateway_registration import CONTROLLER_LABEL
 from meshkit.federation.install import gateway_replacement
-from meshkit.federation.install.gateway_replacement import CONTROLLER_LABEL
 from meshkit.federation.rotation.replacement import CHECK
 from meshkit.fleet.steps import Step
 

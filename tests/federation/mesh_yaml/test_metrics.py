@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from meshkit.federation.charts.official.value_checks import check_values
+from meshkit.federation.datacenter_values import consul_values, probe_values
 from meshkit.federation.mesh_yaml.build import load
-from meshkit.federation.preflight.chart_values import check_values
-from meshkit.federation.release_values import consul_values, probe_values
 from meshkit.model.federation import LIGHT_CHART, Federation
 
 MESH_YAML = """\

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from meshkit.backends.base.kube import Permission
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation.charts.official import network
+from meshkit.federation.charts.official import network_cleanup
 from meshkit.federation.charts.parts import StaleFindings
 from meshkit.federation.context import Context
 from meshkit.model.changes import Change
@@ -57,9 +57,9 @@ def delete_stale(_: Context) -> None:
 
 def plan_network_test(context: Context) -> tuple[Change, ...]:
     """Return no tests, but the webhooks of a killed run that has tested the network for the official chart."""
-    return network.plan_cleanup(context, network.find_new(context))
+    return network_cleanup.plan(context, network_cleanup.find_new(context))
 
 
 def run_network_test(context: Context) -> None:
     """Delete what ``plan_network_test`` returns. The chart needs no connections except those of its gateways."""
-    network.clean_up(context, network.find_new(context))
+    network_cleanup.act(context, network_cleanup.find_new(context))

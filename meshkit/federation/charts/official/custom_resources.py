@@ -138,10 +138,10 @@ def _parse_resource(crd: Crd, item: Manifest) -> CustomResource:
     labels = (meta.get("labels") or {}).items()
     return CustomResource(
         Ref(crd.path, meta["name"], meta.get("namespace", "")),
-        crd.kind,
-        tuple(meta.get("finalizers") or ()),
-        bool(meta.get("deletionTimestamp")),
-        MANAGED.items() <= labels or CHART_LABELS.items() <= labels,
+        kind=crd.kind,
+        finalizers=tuple(meta.get("finalizers") or ()),
+        is_deleting=bool(meta.get("deletionTimestamp")),
+        is_ours=MANAGED.items() <= labels or CHART_LABELS.items() <= labels,
     )
 
 

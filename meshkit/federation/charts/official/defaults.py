@@ -77,8 +77,10 @@ def _api_server(context: Context, datacenter: Datacenter) -> str:
     except MeshkitError:
         return ""
     for subset in found.get("subsets") or ():
-        for address, port in zip(subset.get("addresses") or (), subset.get("ports") or (), strict=False):
-            return f"https://{host_port(address['ip'], port['port'])}"
+        addresses = subset.get("addresses")
+        ports = subset.get("ports")
+        if addresses and ports:
+            return f"https://{host_port(addresses[0]['ip'], ports[0]['port'])}"
     return ""
 
 

@@ -94,7 +94,9 @@ def _read(context: Context, dc: Datacenter) -> _Existing | None:
     foreign = dict[str, Collection[str]]()
     try:
         kube = context.kube[dc.name]
-        for kind in dict.fromkeys((GATEWAYS, *gateway_crds.KINDS)) if GROUP in kube.api_groups() else ():
+        if GROUP not in kube.api_groups():
+            return _Existing()
+        for kind in dict.fromkeys((GATEWAYS, *gateway_crds.KINDS)):
             crd = kube.get(Ref(CRD_KIND, f"{kind}.{GROUP}"))
             if crd and _is_own(context.federation, dc, crd):
                 if kind == GATEWAYS:

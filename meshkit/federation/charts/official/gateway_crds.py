@@ -52,7 +52,9 @@ def get_crds(version: str, values: Mapping[str, Any]) -> ChartCrds:
     non_standard = is_on(_NON_STANDARD)
     if needs_tcp_routes(version):
         watched = dict.fromkeys(_STANDARD, "v1beta1") | {TCP_ROUTES: TCP_VERSION}
-        return ChartCrds(KINDS if external else (TCP_ROUTES,) if non_standard else (), watched)
+        if external:
+            return ChartCrds(KINDS, watched)
+        return ChartCrds((TCP_ROUTES,) if non_standard else (), watched)
     installs = (external or non_standard) and is_on(_INSTALL, default=True)
     has_tcp = is_on(_TCP, default=True)
     if is_on("global.openshift.enabled"):

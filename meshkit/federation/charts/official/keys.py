@@ -79,8 +79,12 @@ def _paths(version: str) -> set[str]:
     patches = [v for v in chart_versions.VERSIONS if v.rpartition(".")[0] == minor]
     first, *later = patches[: patches.index(version) + 1]
     paths = set(_lines(first))
-    for line in (line for patch in later for line in _lines(patch)):
-        (paths.add if line[0] == "+" else paths.discard)(line[1:])
+    for patch in later:
+        for line in _lines(patch):
+            if line.startswith("+"):
+                paths.add(line[1:])
+            else:
+                paths.discard(line[1:])
     return paths
 
 

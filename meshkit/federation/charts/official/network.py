@@ -12,12 +12,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from meshkit.consul.names import PROBE
-from meshkit.errors import CombinedError, ForbiddenError, MeshkitError
-from meshkit.federation import components, new_namespaces
-from meshkit.federation.charts.official import network_pods
+from meshkit.errors import CombinedError, MeshkitError
+from meshkit.federation import new_namespaces
+from meshkit.federation.charts.official import network_cleanup, network_pods
 from meshkit.federation.charts.official import network_results as results
-from meshkit.federation.charts.official.network_pods import PORT_TEST, WEBHOOK
+from meshkit.federation.charts.official.network_pods import PORT_TEST
 from meshkit.federation.context import Context
 from meshkit.fleet.pods import PodError
 from meshkit.kubernetes import get_value
@@ -45,10 +44,10 @@ class _Scope:
 
 def plan(context: Context) -> tuple[Change, ...]:
     """Return the tests that ``act`` runs, and the webhooks of killed runs that it deletes."""
-    new = find_new(context)
+    new = network_cleanup.find_new(context)
     scope = _find_scope(context, new)
     why = "not tested yet, because the test needs a pod"
-    changes = list(plan_cleanup(context, new))
+    changes = list(network_cleanup.plan(context, new))
     changes += (Change("verify", PORT_TEST, dc.name, why) for dc in scope.ports)
     doubts = context.each(lambda dc: _find_doubt(context, scope.urls[dc]), scope.urls)
     for dc, url in scope.urls.items():
@@ -62,10 +61,10 @@ def act(context: Context) -> None:
 
     Report a test that has no result with a note, because the installation may still succeed.
     """
-    new = find_new(context)
+    new = network_cleanup.find_new(context)
     primary = context.federation.primary
     scope = _find_scope(context, new)
-    clean_up(context, new)
+    network_cleanup.act(context, new)
     context.each(lambda dc: new_namespaces.create_namespace(context, dc), scope.ports)
     involved = [dc for dc in context.federation.datacenters if dc in scope.ports or (dc is primary and scope.urls)]
 
@@ -77,17 +76,6 @@ def act(context: Context) -> None:
         error = _combine(context, problems)
         new_namespaces.note_namespaces(context, error, scope.ports)
         raise error
-
-
-def plan_cleanup(context: Context, new: Sequence[Datacenter]) -> tuple[Change, ...]:
-    """Return the webhooks that killed runs have left in the datacenters from ``find_new``."""
-    why = "left by an interrupted run"
-    return tuple(Change("delete", str(WEBHOOK), dc.name, why) for dc in _find_left(context, new))
-
-
-def clean_up(context: Context, new: Sequence[Datacenter]) -> None:
-    """Delete the objects that killed runs have left in the datacenters from ``find_new``."""
-    context.each(lambda dc: network_pods.delete(context, dc), _find_left(context, new))
 
 
 def _combine(context: Context, problems: tuple[MeshkitError, ...]) -> CombinedError:
@@ -103,12 +91,6 @@ def _combine(context: Context, problems: tuple[MeshkitError, ...]) -> CombinedEr
     platforms = (get_platform(dc.platform) for dc in context.federation.datacenters)
     error.allows_light_chart = not any(platform and platform.light_chart for platform in platforms)
     return error
-
-
-def find_new(context: Context) -> list[Datacenter]:
-    """Return the datacenters without a mesh probe. meshkit installs the probe only after Consul's injector works."""
-    found = context.each(lambda dc: components.has_object(context, dc, "Deployment", PROBE))
-    return [dc for dc in context.federation.datacenters if not found[dc.name]]
 
 
 def _find_scope(context: Context, new: Sequence[Datacenter]) -> _Scope:
@@ -136,16 +118,3 @@ def _find_doubt(context: Context, url: str) -> str:
         return results.find_doubt(url, context.resolve(urlsplit(url).hostname or ""))
     except ValueError:
         return "the URL is invalid"
-
-
-def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
-    """Return the datacenters that have the webhook of a killed run. That run may have used the other chart."""
-
-    def has_webhook(dc: Datacenter) -> bool:
-        try:
-            return context.kube[dc.name].get(WEBHOOK) is not None
-        except ForbiddenError:  # the light chart doesn't need this permission
-            return False
-
-    found = context.each(has_webhook, new)
-    return [dc for dc in new if found[dc.name]]

@@ -16,18 +16,14 @@ from meshkit.consul import placement
 from meshkit.consul.names import CONSUL_RELEASE, INJECTOR_PORT, NETWORK_TEST
 from meshkit.consul.values import PLACEHOLDER_ADDRESS
 from meshkit.federation.charts.official import chart_images
+from meshkit.federation.charts.official.network_cleanup import CLIENT, LISTENER, WEBHOOK_KIND
 from meshkit.federation.charts.official.values import SERVER_USER, create_values
 from meshkit.kubernetes import MANAGED, get_value
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pods import specs
 from meshkit.yaml import loader as yaml_loader
 
-# The Jobs that replace the injector and the primary's servers in the test.
-LISTENER = f"{NETWORK_TEST}-injector"
-CLIENT = f"{NETWORK_TEST}-server"
-
 CONTAINER = "test"
-WEBHOOK_KIND = "ValidatingWebhookConfiguration"
 WEBHOOK = "network-test.meshkit.dev"
 WEBHOOK_TIMEOUT_S = 4
 

@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
 from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul.names import INJECTOR_PORT, NETWORK_TEST
-from meshkit.errors import DeadlineError, ForbiddenError, MeshkitError
+from meshkit.consul.names import INJECTOR_PORT
+from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Note, Progress
+from meshkit.federation.charts.official import network_cleanup
 from meshkit.federation.charts.official import network_objects as objects
 from meshkit.federation.charts.official import network_results as results
-from meshkit.federation.charts.official.network_objects import CLIENT, LISTENER
+from meshkit.federation.charts.official.network_cleanup import CLIENT, LISTENER
 from meshkit.federation.context import Context
 from meshkit.federation.pod_rules import CONSUL_PODS
 from meshkit.fleet import pod_problems
@@ -27,29 +28,19 @@ ANSWER_S = 30.0
 BLOCKED_CALLS = 3
 """How many calls of the webhook must be blocked, because the rules for a new pod can take effect late."""
 
-WEBHOOK = Ref(objects.WEBHOOK_KIND, NETWORK_TEST)
 PORT_TEST = f"that the API server reaches pods on TCP {INJECTOR_PORT}"
-
-
-def delete(context: Context, dc: Datacenter) -> None:
-    """Delete the test's objects. The webhook is last, so that the next run notices an interruption."""
-    for kind, name in (("Service", NETWORK_TEST), ("Job", LISTENER), ("Job", CLIENT)):
-        with suppress(ForbiddenError):
-            context.kube[dc.name].delete(Ref(kind, name, dc.namespace))
-    with suppress(ForbiddenError):
-        context.kube[dc.name].delete(WEBHOOK)
 
 
 def run(context: Context, dc: Datacenter, urls: Mapping[Datacenter, str], *, has_port: bool) -> list[MeshkitError]:
     """Connect to API servers from a cluster, and with ``has_port``, test the injector's port. Return the problems."""
     context.observe(Progress(TASK, "testing the network", dc.name))
-    delete(context, dc)
+    network_cleanup.delete(context, dc)
     test = _ClusterTest(context, dc)
     try:
         return test.run(urls, has_port=has_port)
     finally:
         with suppress(MeshkitError):  # the objects expire, and the next run deletes the webhook
-            delete(context, dc)
+            network_cleanup.delete(context, dc)
 
 
 class _ClusterTest:
@@ -165,9 +156,11 @@ class _ClusterTest:
             self._problems.append(error)
 
     def _find_unequal_policies(self, job: str) -> list[str]:
-        section, component = ("server", "server") if job == CLIENT else ("connectInject", "connect-injector")
+        section = "server" if job == CLIENT else "connectInject"
+        component = "server" if job == CLIENT else "connect-injector"
         values = objects.get_values(self._context.federation, self._dc)
-        real, test = (objects.get_labels(values, section, name) for name in (component, job))
+        real = objects.get_labels(values, section, component)
+        test = objects.get_labels(values, section, job)
         return results.find_unequal_policies(self._kube.list("NetworkPolicy", self._dc.namespace), real, test)
 
     def _wait_for_pod(self, job: str, *phases: str) -> Manifest:

@@ -164,7 +164,8 @@ def revoke_logins(context: Context, name: str) -> None:
 
 
 def _find_remaining(kube: Kube, namespace: str) -> Iterator[Ref]:
-    for kind, selector in (*((kind, CONSUL_OBJECTS) for kind in HOOK_KINDS), ("Secret", CONTROL_PLANE_SELECTOR)):
+    selectors = dict.fromkeys(HOOK_KINDS, CONSUL_OBJECTS) | {"Secret": CONTROL_PLANE_SELECTOR}
+    for kind, selector in selectors.items():
         for found in kube.list(kind, namespace, selector=selector):
             yield Ref(kind, found["metadata"]["name"], namespace)
 

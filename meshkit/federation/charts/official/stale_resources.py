@@ -223,7 +223,9 @@ def _read_webhooks(kube: Kube) -> Iterator[Webhook]:
             service = _get_service(found)
             exists = service is None or kube.get(service) is not None
             text = f"Service {service.namespace}/{service.name}" if service else "a URL outside the cluster"
-            yield Webhook(Ref(kind, INJECTOR), custom_resources.get_helm_release(found), text, exists)
+            yield Webhook(
+                Ref(kind, INJECTOR), release=custom_resources.get_helm_release(found), service=text, has_service=exists
+            )
 
 
 def _get_service(webhooks: Manifest) -> Ref | None:

@@ -18,7 +18,6 @@ from meshkit.kubernetes import parse_version
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 
-TASK = "webhook"
 WEBHOOKS = Ref(pod_webhook.KIND, INJECTOR)
 
 

@@ -107,9 +107,9 @@ def _check(
     datacenters = {right.datacenter for right in missing}
     return TokenCheck(
         holder,
-        side.datacenter,
-        str(token["AccessorID"]),
-        shorten(" ".join(str(token.get("Description", "")).split()), MAX_DESCRIPTION_LENGTH),
+        datacenter=side.datacenter,
+        accessor=str(token["AccessorID"]),
+        description=shorten(" ".join(str(token.get("Description", "")).split()), MAX_DESCRIPTION_LENGTH),
         unmet=tuple(need for need, lacks in lacking if lacks == need),
         partly_met=tuple(lacks for need, lacks in lacking if lacks and lacks != need),
         scopes=tuple(_list_scopes(token, consul.policies(), datacenters)) if missing else (),

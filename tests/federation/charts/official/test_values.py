@@ -14,8 +14,8 @@ import yaml
 from meshkit.config.helm_values import merge
 from meshkit.consul import images
 from meshkit.federation.charts.official import keys
+from meshkit.federation.datacenter_values import consul_values, probe_values, schedule_values
 from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.federation.release_values import consul_values, probe_values, schedule_values
 from meshkit.model.federation import Datacenter, Federation
 
 FEDERATION = from_arguments(["aks", "eks", "gke"], servers=3, gateways=2)

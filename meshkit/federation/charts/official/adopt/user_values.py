@@ -109,6 +109,8 @@ def _is_federation_secret(volume: Any) -> bool:
 
 
 def _list_keys(volume: Any) -> Iterator[str]:
-    for item in (volume.get("items") or ()) if isinstance(volume, Mapping) else ():
+    if not isinstance(volume, Mapping):
+        return
+    for item in volume.get("items") or ():
         if isinstance(item, Mapping):
             yield str(item.get("key", ""))

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from federation.adopt.test_validation import AKS, EKS, with_values
 
 from fakes.federation import FakeFederation
+from federation.charts.official.adopt.test_validation import AKS, EKS, with_values
 from meshkit.federation.charts.official.adopt import server_settings, take_over, validation
 
 JSON = '{"primary_datacenter": "aks", "encrypt": "secret"}'

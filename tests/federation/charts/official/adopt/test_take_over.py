@@ -14,7 +14,7 @@ from meshkit.errors import MeshkitError
 from meshkit.federation.charts.official.adopt import installation, take_over, validation
 from meshkit.federation.charts.official.adopt.installation import Installation
 from meshkit.federation.charts.official.adopt.take_over import ChartOptions
-from meshkit.federation.release_values import consul_values
+from meshkit.federation.datacenter_values import consul_values
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.installations import values
 from meshkit.federation.charts.official.adopt.user_values import select_user_values
-from meshkit.federation.release_values import consul_values
+from meshkit.federation.datacenter_values import consul_values
 from meshkit.model.federation import Datacenter, Federation
 
 FEDERATION_SECRET = {

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 from meshkit.config.helm_values import merge
 from meshkit.consul.names import TOKENS
 from meshkit.consul.values import upstream_ports
+from meshkit.federation.datacenter_values import consul_values, probe_values
 from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.federation.release_values import consul_values, probe_values
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter, Federation
 
