@@ -5,13 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from meshkit.consul.names import (
-    CA,
-    CONSUL_RELEASE,
-    GOSSIP,
-    SERVER_CERT,
-    TOKENS,
-)
+from meshkit.consul.names import CA, CONSUL_RELEASE, GOSSIP, SERVER_CERT, TOKENS
 from meshkit.model.federation import Datacenter, Federation, host_port
 
 PLACEHOLDER_ADDRESS = "192.0.2.1"

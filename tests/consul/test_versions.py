@@ -144,3 +144,11 @@ def test_proxies_get_their_own_envoy_unless_the_user_names_one(registry, setting
     datacenter = Datacenter("aks", "aks", **settings)
     federation = Federation("mesh", (datacenter,), image_registry=registry)
     assert images.get_proxy_image(federation, datacenter) == expected
+
+
+@pytest.mark.parametrize(
+    ("version", "numbers"),
+    [("0.2.10", (0, 2, 10)), ("0.2.1.dev3", (0, 2, 1)), ("1.2.3.4", (1, 2, 3)), ("0.2", ()), ("", ())],
+)
+def test_parse_release_returns_three_numbers_or_none(version: str, numbers: tuple[int, ...]) -> None:
+    assert versions.parse_release(version) == numbers

@@ -13,10 +13,7 @@ gateways exit as soon as their pod is deleted, and sidecars use all gateways in 
 from __future__ import annotations
 
 from meshkit.backends.base.kube import Manifest, Permission, Ref
-from meshkit.consul.names import (
-    GATEWAY,
-    GATEWAY_SELECTOR,
-)
+from meshkit.consul.names import GATEWAY, GATEWAY_SELECTOR
 from meshkit.federation import gateway_pods
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context

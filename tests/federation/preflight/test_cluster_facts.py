@@ -77,7 +77,8 @@ def test_required_permissions_cover_official_chart(mesh: FakeFederation, monkeyp
         settings.act(context)
         controller.stop()
         teardown.remove_datacenters(plans.for_removal(context), mesh.federation.datacenters, lambda _: "")
-    asked = {(p.verb, p.resource) for p in OFFICIAL.preflight.list_permissions("consul")}
+    needed = (*cluster_facts.get_required_permissions("consul"), *OFFICIAL.preflight.list_permissions("consul"))
+    asked = {(p.verb, p.resource) for p in needed}
     assert asked - {(p.verb, p.resource) for p in cluster_facts.get_required_permissions("consul")}
     of_consul = {(verb, kind.lower()) for verb, resource in asked if resource == "*" for kind in CONSULS_KINDS}
     assert used - ANYONE_MAY - FOR_DELETIONS - asked - of_consul == {FOR_DRY_RUN}

@@ -16,9 +16,8 @@ OF_CHART = ("imageK8S", "imageConsulDataplane")
 
 def get_consul_version(federation: Federation, datacenter: Datacenter) -> str:
     """Return the Consul version from the last upgrade, or the official chart's default."""
-    return datacenter.consul_version or chart_versions.consul_version(
-        federation.with_chart_of(datacenter).chart_version
-    )
+    chart = federation.with_chart_of(datacenter).chart_version
+    return datacenter.consul_version or chart_versions.consul_version(chart)
 
 
 def get_server_image(federation: Federation, datacenter: Datacenter) -> str:

@@ -86,9 +86,8 @@ def delete_unused_tokens(context: Context, datacenter: Datacenter) -> None:
     with suppress(UnreachableError):
         consul = context.consul(datacenter.name)
         tokens = [token for token in consul.tokens() if token.get("AuthMethod") == method]
-        pods = gateway_pods.list_pods(
-            context, datacenter, CONSUL_OBJECTS
-        )  # after the tokens, because new pods can log in
+        # List the pods after the tokens, because new pods can log in.
+        pods = gateway_pods.list_pods(context, datacenter, CONSUL_OBJECTS)
         existing = {f"{datacenter.namespace}/{pod['metadata']['name']}" for pod in pods}
         for token in tokens:
             login = acl.parse_login(token)

@@ -17,6 +17,7 @@ from meshkit.federation.charts.official import chart_versions, keys
         pytest.param("2.2.0", "", id="a later minor may have other keys"),
         pytest.param("1.8.16", "", id="an earlier minor"),
         pytest.param("1.9.11-rc1", "", id="a pre-release"),
+        pytest.param("1.9.12-rc1", "", id="a later pre-release"),
         pytest.param("latest", "", id="no version"),
     ],
 )
