@@ -14,8 +14,8 @@ from typing import Any
 
 from clusters import LONGEST_S, Lab, pod, service, web
 
-from meshkit.consul import pod_webhook
 from meshkit.consul.images import PYTHON
+from meshkit.federation.charts.official import pod_webhook
 from meshkit.lab.waiting import wait_until
 
 ATTEMPTS = ("create_pod", "resolve_name", "call_service")

@@ -14,8 +14,8 @@ from hashicorp.given import given
 
 import suites
 from meshkit import __version__
-from meshkit.consul import official
 from meshkit.errors import MeshkitError
+from meshkit.federation.charts.official import chart_versions
 
 ROOT = Path(__file__).parents[1]
 FOLDER = ROOT / ".github/workflows"
@@ -112,7 +112,7 @@ def test_official_chart_is_upgraded_to_default_version_in_kind_clusters():
     settings = given(find_step("official-chart.yaml", "kind", "scripts/test-official")["env"])
 
     assert settings
-    assert settings.chart == official.REPOSITORY
+    assert settings.chart == chart_versions.REPOSITORY
     assert settings.contexts == ("kind-aks", "kind-eks")
-    assert settings.version in official.VERSIONS
-    assert settings.version != settings.upgrade == official.DEFAULT
+    assert settings.version in chart_versions.VERSIONS
+    assert settings.version != settings.upgrade == chart_versions.DEFAULT

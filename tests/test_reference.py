@@ -21,9 +21,10 @@ from fakes import evidence
 from meshkit.cli.app import app
 from meshkit.config import duration
 from meshkit.config.schema_base import SchemaModel
-from meshkit.consul import images, official, versions
+from meshkit.consul import images, versions
 from meshkit.consul.capabilities import CAPABILITIES
 from meshkit.errors import PAGES as ERRORS
+from meshkit.federation.charts.official import chart_versions
 from meshkit.federation.mesh_yaml import schema
 from meshkit.federation.mesh_yaml.template import template
 from meshkit.health.catalog import CHECKS
@@ -117,9 +118,9 @@ def _render_consul_series(_: str) -> str:
 def _render_chart_series(_: str) -> str:
     lines = ["| Chart | Consul | Kubernetes |", "|---|---|---|"]
     for name, (oldest, newest) in versions.CHART_KUBERNETES.items():
-        chart = [each for each in official.VERSIONS if each.startswith(f"{name}.")][-1]
-        lines.append(f"| {chart} | {official.consul_version(chart)} | {oldest} to {newest} |")
-    accepted = f"meshkit accepts the versions {official.format_versions()}, and later patch releases."
+        chart = [each for each in chart_versions.VERSIONS if each.startswith(f"{name}.")][-1]
+        lines.append(f"| {chart} | {chart_versions.consul_version(chart)} | {oldest} to {newest} |")
+    accepted = f"meshkit accepts the versions {chart_versions.format_versions()}, and later patch releases."
     return "\n".join([accepted, "", *lines]) + "\n"
 
 

@@ -15,7 +15,7 @@ import local_envoy
 import pytest
 
 from charts.rendering import find, meshkit_values, render, with_value
-from meshkit.consul.values import create_shutdown_delay
+from meshkit.federation.charts.official.values import create_shutdown_delay
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -12,8 +12,7 @@ from clusters import Lab
 from federation.mesh import NAME, SETTLED_S, Mesh, wait_for
 
 from meshkit.events import ignore
-from meshkit.federation import connections
-from meshkit.federation.install import server_reload
+from meshkit.federation import connections, server_reload
 from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import certificates
 from meshkit.pki import profiles

@@ -14,9 +14,9 @@ from clusters import CONSUL_IMAGE
 from federation.mesh import NAMESPACE, Mesh, wait_for
 
 from meshkit.consul.names import NETWORK_TEST
+from meshkit.federation.charts.official.network_objects import LISTENER, WEBHOOK_KIND
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.preflight import admission
-from meshkit.federation.preflight.network_objects import LISTENER, WEBHOOK_KIND
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -15,7 +15,7 @@ from federation.mesh import NAME, NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 
 from meshkit.consul.names import GATEWAY, probe_service
 from meshkit.events import Event, Note
-from meshkit.federation import connections
+from meshkit.federation import components, connections
 from meshkit.federation.install import workloads
 from meshkit.federation.state.state_directory import State
 from meshkit.lab import toolchain
@@ -90,7 +90,7 @@ def test_restart_for_rotation_fails_no_request(slow: Mesh, monkeypatch: pytest.M
     assert identity
     federation, events = identity.federation, list[Event]()
     with require_replacement(slow, 1), connections.connect(federation, state, events.append, SETTLED_S) as context:
-        workloads.restart(context, "test", federation.secondaries[0], workloads.GATEWAYS, str(uuid.uuid4()))
+        workloads.restart(context, "test", federation.secondaries[0], components.GATEWAYS, str(uuid.uuid4()))
     assert [event.text for event in events if isinstance(event, Note) and "load balancer" in event.text] == []
 
 

@@ -13,8 +13,8 @@ from datetime import UTC, datetime
 from fakes.reconcile import reconcile
 from fakes.wan import Store
 from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.consul import resources
 from meshkit.errors import MeshkitError
+from meshkit.federation.charts.official import resources
 
 TURN_S = 0.1
 

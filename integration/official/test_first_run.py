@@ -19,9 +19,8 @@ from clusters import CONSUL_IMAGE, Lab
 from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
 
-from meshkit.consul import pod_webhook
 from meshkit.consul.names import INJECTOR
-from meshkit.federation.preflight import network
+from meshkit.federation.charts.official import network, pod_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

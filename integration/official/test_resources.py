@@ -17,14 +17,13 @@ from meshkit.backends.base.kube import Ref
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.helm import HelmClient
 from meshkit.backends.kube import KubeClient
-from meshkit.consul import config_entries, resources
+from meshkit.consul import config_entries
 from meshkit.consul.config_entries import Intention
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError
-from meshkit.federation import runner, service_failover
-from meshkit.federation.config_entries import compare_and_set, resource_store, service_intentions
+from meshkit.federation import compare_and_set, runner, service_failover
+from meshkit.federation.charts.official import removal, resource_store, resources, stale_resources
+from meshkit.federation.config_entries import service_intentions, stores
 from meshkit.federation.context import Context
-from meshkit.federation.install import uninstall
-from meshkit.federation.preflight import stale_resources
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 from meshkit.model.federation import OFFICIAL_CHART, Datacenter, ServiceFailover
@@ -107,9 +106,9 @@ def world(
     )
     made = World(mesh, context, kube, helm, tmp_path)
     yield made
-    uninstall.delete_custom_resources(context, dc)
+    removal.delete_custom_resources(context, dc)
     helm.uninstall("consul", place, hooks=False)
-    uninstall.delete_remaining(context, dc)
+    removal.delete_remaining(context, dc)
     wait_until(lambda: made.definitions() == [], 30, "the end of all definitions")
 
 
@@ -119,7 +118,7 @@ def controlled(world: World) -> Iterator[World]:
     world.install()
     with controller.running(world.kube, world.mesh.wan.store("aks"), "aks"):
         yield world
-        uninstall.delete_custom_resources(world.context, world.datacenter)
+        removal.delete_custom_resources(world.context, world.datacenter)
 
 
 def test_intentions_are_created_changed_and_deleted(controlled: World) -> None:
@@ -162,7 +161,7 @@ def test_proxy_defaults_keep_users_fields(controlled: World) -> None:
     kind = {"apiVersion": resources.API_VERSION, "kind": "ProxyDefaults"}
     controlled.kube.create({**kind, "metadata": metadata, "spec": {"config": {"protocol": "http"}}})
     compare_and_set.rewrite(
-        resource_store.create_store(controlled.context),
+        stores.create_store(controlled.context),
         lambda _, entry: config_entries.with_gateway_settings(entry),
         kind=config_entries.PROXY_DEFAULTS,
     )
@@ -179,7 +178,7 @@ def test_gateway_limits_keep_users_fields(controlled: World) -> None:
     spec = {"upstreamConfig": {"defaults": {"limits": {"maxConnections": 50}}}}
     controlled.kube.create({**kind, "metadata": metadata, "spec": spec})
     compare_and_set.rewrite(
-        resource_store.create_store(controlled.context),
+        stores.create_store(controlled.context),
         lambda _, entry: config_entries.with_gateway_limits(entry),
         kind=config_entries.SERVICE_DEFAULTS,
     )
@@ -208,7 +207,7 @@ def test_failover_is_merged_and_removed(controlled: World) -> None:
 def test_changes_since_reading_are_not_overwritten(world: World) -> None:
     """Writes and deletions fail if the resource was changed, created or deleted after meshkit read it."""
     world.install()
-    entries = resource_store.create_store(world.context)
+    entries = stores.create_store(world.context)
     world.resource("theirs", "api")
     held = entries.read(config_entries.INTENTIONS)["api"]
     world.kube.patch(Ref(KIND, "theirs", world.namespace), {"spec": {"sources": [{"name": "other", "action": "deny"}]}})
@@ -244,11 +243,11 @@ def test_resources_are_removed_before_release(controlled: World) -> None:
     world, dc = controlled, controlled.datacenter
     service_intentions.write(world.context, ALLOW)
     world.resource("theirs", "cart")
-    uninstall.delete_custom_resources(world.context, dc)
+    removal.delete_custom_resources(world.context, dc)
     assert world.mesh.wan.store("aks").entries == {}
     world.helm.uninstall("consul", world.namespace, hooks=False)
-    uninstall.delete_remaining(world.context, dc)
-    assert list(uninstall.find_leftovers(world.kube, dc)) == []
+    removal.delete_remaining(world.context, dc)
+    assert list(removal.find_leftovers(world.kube, dc)) == []
     world.install()
     assert service_intentions.write(world.context, ALLOW) is True
 
@@ -259,13 +258,13 @@ def test_stuck_resources_are_removed(world: World, monkeypatch: pytest.MonkeyPat
 
     The webhooks reject changes of the resources until meshkit deletes the webhook configuration.
     """
-    monkeypatch.setattr(uninstall, "CONTROLLER_TIMEOUT_S", 2.0)
+    monkeypatch.setattr(removal, "CONTROLLER_TIMEOUT_S", 2.0)
     world.install(injector=injector)
     world.resource("theirs", "api", held=True)
     world.kube.apply(chart.webhooks(world.namespace))
     with pytest.raises(MeshkitError, match="failed calling webhook"):
         _patch_until_rejected(world)
-    uninstall.delete_custom_resources(world.context, world.datacenter)
+    removal.delete_custom_resources(world.context, world.datacenter)
     assert world.kube.list(KIND) == []
     assert world.kube.get(Ref("MutatingWebhookConfiguration", INJECTOR)) is None
     pods = world.kube.list("Pod", world.namespace, selector="component=connect-injector")

@@ -11,15 +11,15 @@ from meshkit.api.results import Result
 from meshkit.config.problem import Problem
 from meshkit.errors import CombinedError, MeshkitError, UsageError
 from meshkit.federation import lock, runner, shared_state
-from meshkit.federation.adopt import installation, take_over, validation
-from meshkit.federation.adopt.installation import Installation
-from meshkit.federation.adopt.take_over import ChartOptions
 from meshkit.federation.caller import Caller
+from meshkit.federation.charts.description import ChartDescription
+from meshkit.federation.charts.official.adopt import installation, take_over, validation
+from meshkit.federation.charts.official.adopt.installation import Installation
+from meshkit.federation.charts.official.adopt.take_over import ChartOptions
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults
 from meshkit.federation.install import dropped_objects, releases
 from meshkit.federation.mesh_yaml import consul_chart
-from meshkit.federation.mesh_yaml.consul_chart import Chart
 from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import preflight
 from meshkit.fleet import clients, contexts, deletion_plans
@@ -102,7 +102,7 @@ def _chart(given: Mapping[str, str]) -> ChartOptions:
     Empty fields mean HashiCorp's repository and the newest version that is installed.
     """
     problem = next(consul_chart.problems(given, Path.cwd()), None)
-    found = Chart() if problem else consul_chart.choose_chart(given, Path.cwd())
+    found = ChartDescription() if problem else consul_chart.choose_chart(given, Path.cwd())
     if found.kind == LIGHT_CHART:
         problem = Problem(("chart",), "meshkit can adopt only installations of the official chart", "remove --chart")
     if problem:

@@ -17,7 +17,6 @@ from meshkit import kubernetes
 from meshkit.api import digits_migration, exposing
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.consul import placement
-from meshkit.consul.images import get_probe_images
 from meshkit.deploy import helm_releases
 from meshkit.errors import MeshkitError
 from meshkit.events import Progress
@@ -26,9 +25,11 @@ from meshkit.expose.pod.names import PROXY
 from meshkit.expose.steering import Steering
 from meshkit.federation import runner
 from meshkit.federation.caller import Caller
+from meshkit.federation.components import Workload
 from meshkit.federation.context import Context
+from meshkit.federation.datacenter_values import get_probe_images
 from meshkit.federation.install import charts
-from meshkit.federation.install.workloads import Workload, wait_until_ready
+from meshkit.federation.install.workloads import wait_until_ready
 from meshkit.fleet import deletion_plans, namespaces
 from meshkit.kubernetes import MANAGED
 from meshkit.model.changes import Change

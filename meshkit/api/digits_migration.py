@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
 from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS
-from meshkit.federation import service_failover
-from meshkit.federation.config_entries import compare_and_set, resource_store
+from meshkit.federation import compare_and_set, service_failover
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
 from meshkit.federation.manifests import CA_COPIES
 from meshkit.fleet import deletion_plans
@@ -41,7 +41,7 @@ def remove(context: Context, releases: Mapping[str, Sequence[str]]) -> None:
         for service in services:
             service_failover.remove(context, service)
         for kind in (RESOLVER, INTENTIONS, SERVICE_DEFAULTS):
-            compare_and_set.rewrite(resource_store.create_store(context), lambda _, __: None, services, kind=kind)
+            compare_and_set.rewrite(stores.create_store(context), lambda _, __: None, services, kind=kind)
         context.each(lambda dc: _uninstall(context, dc, old[dc.name]))
     identity = context.state.identity()
     accessor = uuid.uuid5(uuid.NAMESPACE_URL, f"meshkit:{identity.id if identity else ''}:digits")

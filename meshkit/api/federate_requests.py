@@ -12,9 +12,9 @@ from meshkit.api import discovery, federations
 from meshkit.api.results import Result
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.federation.caller import Caller
+from meshkit.federation.charts.official.network import BlockedError
 from meshkit.federation.desired import desired_state
 from meshkit.federation.desired.desired_state import DesiredState
-from meshkit.federation.preflight.network import BlockedError
 from meshkit.model.federation import LIGHT_CHART, Federation
 
 Offer = Callable[[MeshkitError], None]

@@ -13,12 +13,13 @@ from meshkit.events import Note, ignore
 from meshkit.expose import proxy_config, proxy_objects, verification
 from meshkit.federation import lock, node_loss, runner, shared_state
 from meshkit.federation.caller import Caller
+from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults
 from meshkit.federation.desired.desired_state import DesiredState
 from meshkit.federation.gitops import rendering
 from meshkit.federation.gitops.rendering import RenderedDatacenter
-from meshkit.federation.install import application_pods, dropped_objects, releases
+from meshkit.federation.install import dropped_objects, releases
 from meshkit.federation.removal import leftovers, teardown
 from meshkit.federation.runner import STEPS
 from meshkit.federation.steps import trust
@@ -96,7 +97,7 @@ def _run(context: Context, shared: bytes | None) -> Result:
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))
             context.observe(Note("stored the encrypted CA key in this cluster", context.federation.primary.name))
-    application_pods.report_missing_sidecars(context)
+    get_chart(context.federation).application_pods.report_missing_sidecars(context)
     return Result(context.federation, results, releases.get_gateway_addresses(context) or {})
 
 

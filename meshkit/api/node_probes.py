@@ -10,10 +10,10 @@ from typing import Any
 
 from meshkit.api import plain_probes, probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.consul.values import schedule_values
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Finished, Note, Started
 from meshkit.federation.caller import Caller
+from meshkit.federation.datacenter_values import schedule_values
 from meshkit.federation.desired.lookup import FederationChoice
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.fleet.cluster import PlainCluster

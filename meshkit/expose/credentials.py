@@ -18,8 +18,8 @@ from meshkit.expose.pod.names import (
     PROXY,
 )
 from meshkit.expose.proxy_config import PREFIX, find_places, get_identity
-from meshkit.federation import shared_state
-from meshkit.federation.config_entries import compare_and_set, resource_store
+from meshkit.federation import compare_and_set, shared_state
+from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
 from meshkit.federation.steps.settings import create_accessor
 from meshkit.fleet.concurrent_calls import call_each
@@ -93,7 +93,7 @@ def write_intentions(context: Context) -> None:
             entry = entry and config_entries.without_intention(entry, source)
         return entry
 
-    store = resource_store.create_store(context)
+    store = stores.create_store(context)
     existing = (name for name in store.read(config_entries.INTENTIONS) if name.startswith(PREFIX))
     compare_and_set.rewrite(store, change, sorted({*wanted, *existing}))
 

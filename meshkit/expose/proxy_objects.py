@@ -11,7 +11,7 @@ import meshkit
 from meshkit.backends.base.kube import Manifest
 from meshkit.backends.kube_paths import KINDS
 from meshkit.config import proxy_settings
-from meshkit.consul import images, values
+from meshkit.consul import images
 from meshkit.expose import proxy_config
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.names import (
@@ -24,6 +24,7 @@ from meshkit.expose.pod.names import (
     PROXY,
     RULES,
 )
+from meshkit.federation import datacenter_values
 from meshkit.files import formats
 from meshkit.kubernetes import MANAGED, get_value
 from meshkit.model.exposure import EVERYONE, PROXY_LABELS, Exposure, Place, ProxySettings
@@ -220,7 +221,7 @@ def choose_replicas(settings: ProxySettings, found: Manifest | None) -> int:
 
 def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings) -> Manifest:
     """Return the Deployment's spec. The pods have the Python and the placement of the mesh probe."""
-    probe = values.probe_values(federation, dc, "")
+    probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
     init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
     template = specs.create_template(

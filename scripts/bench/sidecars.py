@@ -19,13 +19,14 @@ from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import envoy, placement
 from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
 from meshkit.consul.names import CA, SERVER_API
-from meshkit.consul.values import choose_probe_images
 from meshkit.errors import MeshkitError
 from meshkit.events import Progress
-from meshkit.federation import service_failover
-from meshkit.federation.config_entries import compare_and_set, resource_store, service_intentions
+from meshkit.federation import compare_and_set, service_failover
+from meshkit.federation.components import Workload
+from meshkit.federation.config_entries import service_intentions, stores
 from meshkit.federation.context import Context
-from meshkit.federation.install.workloads import Workload, wait_until_ready
+from meshkit.federation.datacenter_values import choose_probe_images
+from meshkit.federation.install.workloads import wait_until_ready
 from meshkit.federation.manifests import CA_COPIES
 from meshkit.fleet import deletion_plans
 from meshkit.fleet.protected_objects import ProtectedObjects
@@ -73,7 +74,7 @@ def remove(context: Context, namespace: str = NAMESPACE) -> None:
     """Remove the services, their token and their config entries."""
     found = context.each(partial(_list_releases, context, namespace))
     services = sorted({name for names in found.values() for name in names})
-    entries = resource_store.create_store(context)
+    entries = stores.create_store(context)
     for service in services:
         service_failover.remove(context, service)
     for kind in (RESOLVER, INTENTIONS, SERVICE_DEFAULTS):
@@ -166,7 +167,7 @@ def _use_http(context: Context, service: str) -> None:
         is_http = entry is not None and entry.get("Protocol") == "http"
         return entry if entry and is_http else create_entry(SERVICE_DEFAULTS, service) | {"Protocol": "http"}
 
-    compare_and_set.rewrite(resource_store.create_store(context), change, [service], kind=SERVICE_DEFAULTS)
+    compare_and_set.rewrite(stores.create_store(context), change, [service], kind=SERVICE_DEFAULTS)
 
 
 def _ensure_token(context: Context, namespace: str, services: Collection[str]) -> str:

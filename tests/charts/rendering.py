@@ -12,7 +12,7 @@ import yaml
 
 from linux_only import find_lab_tool
 from meshkit.config.helm_values import merge
-from meshkit.consul.values import consul_values, probe_values
+from meshkit.federation.datacenter_values import consul_values, probe_values
 from meshkit.model.federation import Datacenter, Federation
 
 CHARTS = Path(__file__).parents[2] / "charts"

@@ -18,10 +18,10 @@ from fakes.federation import OFFICIAL, described, officially
 from linux_only import find_lab_tool
 from meshkit.backends.helm import HelmClient
 from meshkit.config.helm_values import merge
-from meshkit.consul import keys
-from meshkit.consul.values import consul_values
 from meshkit.deploy import helm_releases
 from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.federation.charts.official import keys
+from meshkit.federation.datacenter_values import consul_values
 from meshkit.federation.preflight import chart_values
 
 FEDERATION = officially(described())

@@ -21,8 +21,8 @@ from fakes.federation import OFFICIAL, FakeFederation, described
 from fakes.network import DROPPED, REACHED
 from meshkit import Fleet, MeshkitError
 from meshkit.backends.base.kube import Ref
-from meshkit.consul import official
 from meshkit.federation import manifests
+from meshkit.federation.charts.official import chart_versions
 from platforms import nodes
 
 Meshkit = Callable[..., Any]
@@ -38,7 +38,7 @@ def world(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> FakeFederation:
     made = replace_backends(monkeypatch)
     for name, cluster in made.clusters.items():
         cluster.put({"kind": "Node", **nodes.AKS, "metadata": nodes.AKS["metadata"] | {"name": f"{name}-node"}})
-        made.wan.helms[name].repository[official.DEFAULT] = OFFICIAL
+        made.wan.helms[name].repository[chart_versions.DEFAULT] = OFFICIAL
     made.networks["eks"].calls = [DROPPED]
     return made
 
@@ -163,7 +163,7 @@ def test_federation_that_appears_during_question_is_not_changed(meshkit: Meshkit
         ("aks eks --yes", "run: meshkit federate aks eks --chart light --yes"),
         ("aks eks -o json", "run: meshkit federate aks eks --chart light --output json"),
         ("aks eks --chart hashicorp", "run: meshkit federate aks eks --chart light"),
-        (f"aks eks --chart-version {official.DEFAULT}", "run: meshkit federate aks eks --chart light"),
+        (f"aks eks --chart-version {chart_versions.DEFAULT}", "run: meshkit federate aks eks --chart light"),
         ("aks eks --gitops", "chart's files, then run: meshkit federate aks eks --chart light --gitops"),
         ("-f chart.yaml", "in chart.yaml, remove chartVersion and chartRepo, then run: meshkit federate --file"),
         ("-f values.yaml", "in values.yaml, remove the values that only the official chart has, then run"),
@@ -172,7 +172,7 @@ def test_federation_that_appears_during_question_is_not_changed(meshkit: Meshkit
 def test_scripts_and_users_of_official_chart_get_only_hint(
     meshkit: Meshkit, world: FakeFederation, arguments: str, hint: str
 ) -> None:
-    Path("chart.yaml").write_text(f"chartVersion: {official.DEFAULT}\n{MESH_YAML}")
+    Path("chart.yaml").write_text(f"chartVersion: {chart_versions.DEFAULT}\n{MESH_YAML}")
     Path("values.yaml").write_text(MESH_YAML.replace("eks}", "eks, values: {connectInject: {replicas: 2}}}"))
     with open_terminal(lambda: b"y\n") as screen:
         assert meshkit("federate", *arguments.split()).code == 1

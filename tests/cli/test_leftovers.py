@@ -9,10 +9,10 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.installations import CHART, Made, install, values
 from meshkit.backends.base.kube import Ref
-from meshkit.consul import pod_webhook
 from meshkit.consul.names import PROBE
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
+from meshkit.federation.charts.official import pod_webhook
 from meshkit.federation.steps import settings
 
 

@@ -13,8 +13,8 @@ from fakes.kube import FakeCluster
 from fakes.reconcile import reconcile
 from fakes.wan import FakeWan
 from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul import resources
 from meshkit.errors import MeshkitError
+from meshkit.federation.charts.official import resources
 
 INJECTOR = "consul-connect-injector"
 KINDS = tuple(resources.KINDS.values())

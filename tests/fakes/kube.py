@@ -27,8 +27,8 @@ from meshkit.backends.kube_lists import METADATA_FIELDS, keep_fields
 from meshkit.backends.kube_paths import KINDS
 from meshkit.consul.names import CA
 from meshkit.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
-from meshkit.federation.install.gateway_replacement import DRAINING_LABEL
-from meshkit.federation.install.server_reload import READ_CA
+from meshkit.federation.gateway_pods import DRAINING_LABEL
+from meshkit.federation.server_reload import READ_CA
 from meshkit.kubernetes import secret_text
 
 Key = tuple[str, str, str]

@@ -7,7 +7,7 @@ from typing import Any
 from fakes.kube import FakeCluster
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.errors import MeshkitError
-from meshkit.federation.preflight.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
+from meshkit.federation.charts.official.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
 
 REACHED, DROPPED = "http: server gave HTTP response to HTTPS client", "context deadline exceeded"
 REFUSED = "dial tcp 10.43.0.7:443: connect: connection refused"

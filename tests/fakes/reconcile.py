@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fakes.wan import Store
 from meshkit.backends.base.kube import Manifest
-from meshkit.consul import resources
+from meshkit.federation.charts.official import resources
 from meshkit.kubernetes import get_condition
 
 

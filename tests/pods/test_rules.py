@@ -20,9 +20,9 @@ from charts import rendering
 from fakes.federation import FakeFederation, described, officially
 from fakes.kube import FakeCluster
 from meshkit.capture.live import capture_target, container
-from meshkit.consul import values
 from meshkit.expose import proxy_objects
-from meshkit.federation.preflight import network_objects
+from meshkit.federation import datacenter_values
+from meshkit.federation.charts.official import network_objects
 from meshkit.fleet.cluster import PlainCluster
 from meshkit.lab import images as lab_images
 from meshkit.model.exposure import Place
@@ -109,7 +109,7 @@ def create_temporary_agent(*, net_raw):
 
 def create_node_agent():
     session = SimpleNamespace(kube={"aks": FakeCluster("aks")})
-    given = {"aks": values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)}
+    given = {"aks": datacenter_values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)}
     return list_pods([NodeAgents(session, "", given)._create_job(PlainCluster("aks", "aks"))])
 
 
@@ -141,7 +141,7 @@ def create_network_test():
 
 def create_shutdown_delay():
     federation = officially(FEDERATION)
-    given = values.consul_values(federation, federation.primary, rendering.ADDRESSES)
+    given = datacenter_values.consul_values(federation, federation.primary, rendering.ADDRESSES)
     return add_to_foreign_pod(*given["server"]["extraContainers"])
 
 
@@ -159,16 +159,16 @@ BUILDERS = {
         "expose/proxy_objects.py",
         lambda: list_pods(list(proxy_objects.create_objects(FEDERATION, PRIMARY, Place("aks", "shop")))),
     ),
-    "network test": ("federation/preflight/network_objects.py", create_network_test),
-    "shutdown delay": ("consul/values.py", create_shutdown_delay),
+    "network test": ("federation/charts/official/network_objects.py", create_network_test),
+    "shutdown delay": ("federation/charts/official/values.py", create_shutdown_delay),
 }
 """The file that creates each kind of pod, and a function that returns these pods for a private mirror."""
 
 OWN_IMAGE = {"imagePython": IMAGE, "imagePullSecrets": SECRETS}
-SCHEDULE = rendering.schedule_values("aks") | values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)
+SCHEDULE = rendering.schedule_values("aks") | datacenter_values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)
 RELEASES = {
-    "Consul": ("consul", values.consul_values(FEDERATION, PRIMARY, rendering.ADDRESSES)),
-    "mesh probe": ("mesh-probe", values.probe_values(FEDERATION, PRIMARY, rendering.ARCHIVE)),
+    "Consul": ("consul", datacenter_values.consul_values(FEDERATION, PRIMARY, rendering.ADDRESSES)),
+    "mesh probe": ("mesh-probe", datacenter_values.probe_values(FEDERATION, PRIMARY, rendering.ARCHIVE)),
     "plain agent": ("mesh-probe", OWN_IMAGE | {"mesh": False, "agent": {"archive": rendering.ARCHIVE}}),
     "schedule": ("mesh-probe-schedule", SCHEDULE),
     "schedule for nodes": ("mesh-probe-schedule", SCHEDULE | {"nodes": {"probes": SCHEDULE["probes"]}}),

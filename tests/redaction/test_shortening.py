@@ -29,7 +29,10 @@ OTHER_CUTS = {
     ("backends/plugin_output.py", "line"): "the file has its own, stricter redaction, which hides the cut word",
     ("backends/plugin_output.py", "lines"): "they are already redacted",
     ("capture/pcap_file.py", "body"): "a block of a capture",
-    ("consul/resources.py", "_ILLEGAL.sub('-', destination.lower()).strip('-')"): "an object's name",
+    (
+        "federation/charts/official/resources.py",
+        "_ILLEGAL.sub('-', destination.lower()).strip('-')",
+    ): "an object's name",
     ("kubernetes.py", "re.sub('[^\\\\w.-]', '.', description)"): "a label that meshkit wrote",
     ("pki/authority.py", "content"): "it writes a PEM file",
     ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",
