@@ -1,21 +1,19 @@
-"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer, pods and Consul version."""
+"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer and numbers of pods."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
 
-from meshkit.config.helm_values import merge
-from meshkit.consul import images
 from meshkit.consul.placement import get_placement
 from meshkit.errors import MeshkitError
 from meshkit.events import Note
-from meshkit.federation.cluster_features import read_features, select_features
+from meshkit.federation.cluster_features import read_features
 from meshkit.federation.context import Context
 from meshkit.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
-from meshkit.model.federation import CONSUL_VERSION_LABEL, Datacenter
+from meshkit.model.federation import Datacenter
 from meshkit.platforms import platform_detection
-from meshkit.platforms.catalog import get_catalog, get_platform, list_features_with_values
+from meshkit.platforms.catalog import get_catalog
 from meshkit.platforms.platform_detection import ClusterAttributes
 
 # The default numbers of Consul servers and mesh gateways in a cluster with enough nodes.
@@ -37,7 +35,9 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
         kube = context.kube[datacenter.name]
         nodes = kube.list("Node", only=NODE_FIELDS)
         features = read_features(kube)
-        signs = ClusterAttributes(kube.api_groups(), kube.version(), nodes, kube.server, datacenter.context)
+        signs = ClusterAttributes(
+            kube.api_groups(), version=kube.version(), nodes=nodes, server=kube.server, context=datacenter.context
+        )
     except MeshkitError as error:
         on_error(datacenter.name, error)
         return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
@@ -56,45 +56,13 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
     )
 
 
-def add_feature_values(context: Context, datacenter: Datacenter) -> Datacenter:
-    """Return the datacenter with the values that the official chart needs in its cluster. The user's values win."""
-    candidates = list_features_with_values(datacenter.platform)
-    try:
-        features = select_features(context.kube[datacenter.name], candidates) if candidates else []
-    except MeshkitError:
-        return datacenter
-    for feature in features:
-        datacenter = replace(datacenter, values=merge(feature.values, datacenter.values))
-    return datacenter
-
-
-def choose_consul(context: Context, datacenter: Datacenter) -> Datacenter:
-    """Return the datacenter with the Consul version of its nodes, if they can't pull the light chart's image."""
-    platform = get_platform(datacenter.platform)
-    if not platform or not platform.fixed_consul or images.get_user_image(datacenter.values):
-        return datacenter
-    try:
-        nodes = context.kube[datacenter.name].list_metadata("Node", "", selector=CONSUL_VERSION_LABEL)
-    except MeshkitError:
-        return datacenter
-    default = images.get_version(images.CONSUL)
-    version = nodes[0]["labels"][CONSUL_VERSION_LABEL] if nodes else default
-    if version == default:
-        return datacenter
-    context.observe(Note(f"using Consul {version}, because the lab has no image of {default}", datacenter.name))
-    values = images.pin_version(datacenter.values, version, context.federation.image_registry)
-    return replace(datacenter, values=values, consul_version=version)
-
-
 def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity) -> Datacenter:
     """Return the datacenter with its numbers of servers and gateways.
 
     By default, several servers or gateways are used only if each can run on its own node.
     """
-    for_servers, for_gateways = (
-        max(len(capacity.find_nodes(get_placement(datacenter, part))), SERVERS if capacity.autoscaled else 0)
-        for part in ("server", "meshGateway")
-    )
+    for_servers = _count_nodes(capacity, datacenter, "server")
+    for_gateways = _count_nodes(capacity, datacenter, "meshGateway")
     servers = datacenter.servers or (SERVERS if for_servers >= SERVERS else 1)
     gateways = datacenter.gateways or (GATEWAYS if for_gateways >= GATEWAYS else 1)
     nodes = for_gateways if datacenter.servers else for_servers
@@ -110,6 +78,12 @@ def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity
         text += f". To choose {other}, use {' and '.join(chosen)}, or mesh.yaml"
         context.observe(Note(text, datacenter.name))
     return replace(datacenter, servers=servers, gateways=gateways)
+
+
+def _count_nodes(capacity: Capacity, datacenter: Datacenter, part: str) -> int:
+    """Return the number of nodes for a part's pods. A cluster that adds nodes has enough for the default numbers."""
+    nodes = len(capacity.find_nodes(get_placement(datacenter, part)))
+    return max(nodes, SERVERS) if capacity.autoscaled else nodes
 
 
 def _format(number: int, what: str) -> str:

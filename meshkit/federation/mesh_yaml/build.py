@@ -13,8 +13,8 @@ from meshkit.config.names import RULE, datacenter_name, is_valid
 from meshkit.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
 from meshkit.consul import metrics
 from meshkit.errors import UsageError
+from meshkit.federation.charts.description import ChartDescription
 from meshkit.federation.mesh_yaml import consul_chart, schema
-from meshkit.federation.mesh_yaml.consul_chart import Chart
 from meshkit.federation.mesh_yaml.schema import DatacenterSchema, FederationSchema
 from meshkit.model.federation import DEFAULT_FEDERATION, Datacenter, Federation
 from meshkit.provision import validation
@@ -186,7 +186,7 @@ def _validate(
     clusters = {name: entry.extract() for name, entry in form.datacenters.items() if entry.cloud}
     paths = tuple(dict.fromkeys(folder / each for each in form.applications if each != DIGITS))
     digits = tuple(form.datacenters)[:MIN_CLUSTERS] if DIGITS in form.applications else ()
-    return MeshFile(federation, clusters, form.state, paths, digits), []
+    return MeshFile(federation, clusters=clusters, backend=form.state, applications=paths, digits=digits), []
 
 
 def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Iterator[Problem]:
@@ -212,8 +212,12 @@ def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Itera
 
 
 def _check_failover(failover: Any, datacenters: Mapping[str, Any]) -> Iterator[Problem]:
-    for service, targets in failover.items() if isinstance(failover, Mapping) else ():
-        for name in targets if isinstance(targets, list) else ():
+    if not isinstance(failover, Mapping):
+        return
+    for service, targets in failover.items():
+        if not isinstance(targets, list):
+            continue
+        for name in targets:
             if isinstance(name, str) and name not in datacenters:
                 hint = f"use one of the datacenters: {', '.join(datacenters)}"
                 yield Problem(("failover", service), f'there is no datacenter "{name}"', hint)
@@ -238,7 +242,7 @@ def _check_datacenter(entry: Mapping[str, Any], where: Where, contexts: dict[Any
             yield Problem((*where, "values", part, key), f"can't set this Helm value: {why}")
 
 
-def _create_federation(form: FederationSchema, chart: Chart) -> Federation:
+def _create_federation(form: FederationSchema, chart: ChartDescription) -> Federation:
     primary = form.primary or next(iter(form.datacenters))
     return Federation(
         name=form.federation,

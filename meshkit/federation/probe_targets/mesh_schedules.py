@@ -8,12 +8,12 @@ from copy import deepcopy
 
 from meshkit.consul.intention_owners import SCHEDULE, Owner
 from meshkit.consul.names import SERVER_API
-from meshkit.consul.values import schedule_values
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
+from meshkit.federation.datacenter_values import schedule_values
 from meshkit.federation.probe_targets import targets
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.model.deletions import Deletion
