@@ -208,7 +208,9 @@ def _write_layer(image: Image, path: Path) -> None:
         _add(layer, "etc/passwd", image.accounts.encode())
         for inside, source in sorted(_contents(image).items()):
             layer.add(source.resolve(), inside.lstrip("/"), filter=_without_owner if image.keeps_times else _anonymous)
-        for applet in _applets() if image.shell else ():
+        if not image.shell:
+            return
+        for applet in _applets():
             if f"/bin/{applet}" not in image.files and applet != "busybox":
                 entry = tarfile.TarInfo(f"bin/{applet}")
                 entry.type = tarfile.SYMTYPE

@@ -33,7 +33,9 @@ def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes
     if len(codings) > MAX_CODINGS:
         raise ProbeFailed("http_too_large", f"the body is compressed more than {MAX_CODINGS} times")
     body = response.body
-    for coding in reversed(codings) if body else ():
+    if not body:
+        return body
+    for coding in reversed(codings):
         if coding in UNSUPPORTED:
             raise ProbeFailed("http_body", f"can't search a body in {coding}; send the header Accept-Encoding: gzip")
         try:

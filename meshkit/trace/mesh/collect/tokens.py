@@ -44,20 +44,23 @@ def _list_checks(context: Context, evidence: Evidence) -> Iterator[tuple[DataSou
         if pod and side.consul:
             find = partial(_find_proxy_secret, context, side, pod, is_connected=proxy.connected is not False)
             needs = _select_checkable(evidence, rights.list_needs(evidence, hop))
-            yield DataSource(f"ACL token of the {hop}"), partial(_check, context, hop, side, find, needs)
+            yield (
+                DataSource(f"ACL token of the {hop}"),
+                partial(_check, context, hop, side, find_secret=find, needs=needs),
+            )
     source = evidence.source
     lookup = evidence.measurements.get(measurement_keys.DNS)
     if source.consul and lookup and not lookup.ok and (evidence.by_name or source.dns_forwards):
         needs = _select_checkable(evidence, rights.list_needs(evidence, DNS))
         find = partial(_read_secret, context, source, "dns")
-        yield DataSource("ACL token for DNS"), partial(_check, context, DNS, source, find, needs)
+        yield DataSource("ACL token for DNS"), partial(_check, context, DNS, source, find_secret=find, needs=needs)
     is_different = any(settings.list_differences(evidence))
     for side in evidence.sides:
         if side.consul and not side.primary and (is_different or side.consul.replication):
             needs = rights.list_replication_needs(evidence, context.federation.primary.name)
             find = partial(_read_secret, context, side, "replication")
             name = DataSource("ACL token for replication", side.datacenter)
-            yield name, partial(_check, context, REPLICATION, side, find, needs)
+            yield name, partial(_check, context, REPLICATION, side, find_secret=find, needs=needs)
 
 
 def _select_checkable(evidence: Evidence, needs: Sequence[Need]) -> tuple[Need, ...]:
