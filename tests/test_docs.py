@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -132,6 +133,19 @@ def test_links_lead_to_files_and_headings(page: str) -> None:
         if not path.exists() or (anchor and anchor not in map(_get_anchor, headings)):
             broken.append(link)
     assert broken == []
+
+
+def test_design_picture_shows_packages_in_order_of_layers() -> None:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    packages = [name for layer in contracts[0]["layers"] for name in layer.split(" | ")]
+    shown = re.findall(r'<text x="\d+" y="\d+">([a-z_]+)</text>', (ROOT / "docs/images/packages.svg").read_text())
+    assert shown == packages
+
+
+def test_design_names_existing_modules() -> None:
+    paths = re.findall(r"`([a-z_]+/[a-z_/]+(?:\.py)?)`", PAGES["docs/design.md"])
+    assert paths
+    assert [path for path in paths if not (ROOT / "meshkit" / path).exists() and not (ROOT / path).exists()] == []
 
 
 def test_docs_index_links_every_page() -> None:
