@@ -49,9 +49,9 @@ def test_marker_is_deleted_last(mesh: FakeFederation, monkeypatch: pytest.Monkey
     cluster, helm = mesh.clusters["eks"], mesh.wan.helms["eks"]
     plain, uninstall = cluster.delete, helm.uninstall
 
-    def delete(ref: Ref) -> bool:
+    def delete(ref: Ref, *, version: str = "") -> bool:
         deleted.append(ref.kind)
-        return plain(ref)
+        return plain(ref, version=version)
 
     def uninstalled(name: str, namespace: str, *, hooks: bool = True) -> None:
         deleted.append(f"release {name}")

@@ -33,9 +33,13 @@ def create_session(kube, clock):
 
 
 @pytest.fixture
-def session():
+def clock():
+    return FakeClock()
+
+
+@pytest.fixture
+def kube(clock):
     """Return a cluster whose pods start at once, except on the node slow. A quota refuses the pod of the node late."""
-    clock = FakeClock()
     kube = FakeCluster("aks", clock)
     kube.remove(Ref("Node", "aks-node"))
     for name in ("first", "late", "leaving", "slow"):
@@ -52,11 +56,15 @@ def session():
 
     kube.admission = admit
     kube.controllers.append(start_pods)
+    return kube
+
+
+@pytest.fixture
+def session(kube, clock):
     return create_session(kube, clock)
 
 
-def test_failing_nodes_do_not_stop_the_others(session):
-    kube = session.kube["aks"]
+def test_failing_nodes_do_not_stop_the_others(session, kube):
     with NodeAgents(session, "", {}) as agents:
         started, errors = agents.start_all({"aks": selection.read_nodes(session, AKS)})
         assert not errors
@@ -86,7 +94,7 @@ def test_each_node_needs_two_requests_of_which_few_are_open():
     threads = []
     before = threading.active_count()
 
-    def send(pod, _namespace, _port, payload, _timeout_s):
+    def send(pod, _namespace, _port, payload, _timeout_s, **_):
         threads.append(threading.active_count() - before)
         if pod == "aks-7":
             raise UnreachableError("the kubelet is unreachable")

@@ -191,7 +191,7 @@ def test_install_deletes_jobs_after_repairing_release(world: FakeFederation) -> 
     cluster, helm, done = world.clusters["eks"], world.wan.helms["eks"], []
     helm.leave("consul", "consul", "pending-upgrade")
 
-    def repair(name: str, namespace: str) -> None:
+    def repair(name: str, namespace: str, **_: object) -> None:
         done.append((name, namespace))
         add_job(cluster, "consul-server-acl-init")
 

@@ -236,10 +236,10 @@ def test_forbidden_source_namespace_is_reported(shop: Shop, monkeypatch: pytest.
     eks = shop.cluster("eks")
 
     def guarded(look: Callable[..., Any]) -> Callable[..., Any]:
-        def refuse(pod: str, namespace: str, *rest: Any) -> Any:
+        def refuse(pod: str, namespace: str, *rest: Any, **options: Any) -> Any:
             if namespace == "shop":
                 raise ForbiddenError(f"eks: user cannot create resource pods/portforward in namespace {namespace}")
-            return look(pod, namespace, *rest)
+            return look(pod, namespace, *rest, **options)
 
         return refuse
 
