@@ -67,7 +67,8 @@ def test_status_json_has_expected_values(federated: Mesh) -> None:
         assert (dc["drift"], dc["error"]) == ([], "")
     first, second = federated.names
     assert seen["links"] == [
-        {"from": a, "to": b, "healthy": True, "reason": ""} for a, b in ((first, second), (second, first))
+        {"from": a, "to": b, "healthy": True, "known": True, "reason": ""}
+        for a, b in ((first, second), (second, first))
     ]
 
 
