@@ -251,6 +251,8 @@ def _parse_length(value: str) -> int:
     if _LENGTH.fullmatch(value):
         return int(value)
     length, *others = set(split_list(value))
-    if others or not _LENGTH.fullmatch(length):
+    if not all(_LENGTH.fullmatch(each) for each in (length, *others)):
         raise InvalidResponseError("invalid content-length")
+    if others:
+        raise InvalidResponseError("conflicting values of content-length")
     return int(length)

@@ -14,7 +14,7 @@ from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import get_containers, get_name, get_value
 from meshkit.trace.plain.arguments import TraceOptions, Via
 from meshkit.trace.plain.collect import containers
-from meshkit.trace.plain.collect.agent import Agent, start_agent
+from meshkit.trace.plain.collect.agent import Agent, require_program, start_agent
 from meshkit.trace.plain.policies import get_stable_labels
 from meshkit.trace.plain.sidecars import find_init_container, find_mesh, is_proxy_waiting
 
@@ -52,6 +52,7 @@ def open_access(
         if obstacle := find_obstacle(kube, pod, via, options):
             untested[WAYS[via]] = obstacle
             continue
+        require_program()
         ask(session, pod, via, options.image, confirm)
         began = session.clock.monotonic()
         with ExitStack() as stack:

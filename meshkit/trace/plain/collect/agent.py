@@ -82,6 +82,11 @@ class Agent:
             raise
 
 
+def require_program() -> None:
+    """Raise MeshkitError if meshkit's installation lacks a part of the program. Call this before changing a pod."""
+    _ = PROGRAM.digest
+
+
 @contextmanager
 def start_agent(kube: Kube, container: Container) -> Iterator[Agent]:
     """Start the program. It ends when its connection closes."""

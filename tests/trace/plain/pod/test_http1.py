@@ -47,7 +47,7 @@ BROKEN = {
     "invalid length": (OK + b"Content-Length: 5x\r\n\r\nhello", "invalid HTTP response: invalid content-length"),
     "conflicting lengths": (
         OK + b"Content-Length: 5\r\nContent-Length: 6\r\n\r\nhello",
-        "invalid HTTP response: invalid content-length",
+        "invalid HTTP response: conflicting values of content-length",
     ),
     "header without a colon": (OK + b"canary\r\n\r\nhello", "invalid HTTP response: a header has no colon"),
 }
