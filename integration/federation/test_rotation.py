@@ -62,4 +62,4 @@ def test_rotation_continues_after_interruption(scheduled: Mesh, secret: str, ste
     done = json.loads(scheduled.meshkit("rotate", secret, "-o", "json").stdout)
     assert (done["rotated"], done["healthy"]) == ([secret], True)
     wait_for_probes(scheduled)  # until then, check can report the probes that failed while their pods restarted
-    assert [check for check in scheduled.checks() if check["verdict"] != "pass"] == []
+    scheduled.wait_for_checks()
