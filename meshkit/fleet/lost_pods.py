@@ -39,7 +39,7 @@ class NodeStates:
         self.get(cluster).nodes.doubt()
 
     def get(self, cluster: str) -> LostPods:
-        """Return what is known about a cluster's pods."""
+        """Return the record of a cluster's pods on lost nodes. Create it on first use."""
         with self._lock:
             if cluster not in self._clusters:
                 self._clusters[cluster] = LostPods(self._clock, self._is_watched)

@@ -22,7 +22,7 @@ from meshkit.model.federation import Datacenter
 HTTP = "bench"
 TCP = "bench-tcp"
 EVERYWHERE = "bench-both"
-"""The exposures. Only the last one has a second datacenter, because failover would hide the loss of a node."""
+"""The only exposure with a second datacenter. In the others, failover would hide the loss of a node."""
 
 LEAD_S = 1.0
 """The time before an event, so that the requests in flight count."""

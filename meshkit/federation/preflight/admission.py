@@ -107,14 +107,14 @@ def _test_datacenter(context: Context, dc: Datacenter, addresses: Mapping[str, s
         partial(_list_quotas, kube, dc.namespace),
     )
     test = _DryRun(context, dc, accounts=frozenset(each["name"] for each in accounts))
-    names = {each["name"] for each in claims}
-    new_claims = [claim for each in workloads for claim in admission_objects.create_claims(each, names)]
-    of_workloads, of_claims, of_service = call_together(
+    claim_names = {each["name"] for each in claims}
+    new_claims = [claim for each in workloads for claim in admission_objects.create_claims(each, claim_names)]
+    workload_refusals, claim_refusals, service_refusals = call_together(
         partial(test.find_refusals, workloads),
         partial(test.find_claim_refusals, new_claims, quotas),
         test.find_service_refusals,
     )
-    refusals = [*of_workloads, *of_claims, *of_service]
+    refusals = [*workload_refusals, *claim_refusals, *service_refusals]
     # Ending pods still count toward quotas, so only the rollout can show whether the room is enough.
     if quotas and not refusals and not any(map(refused_pods.is_ending, pods)):
         refusals = test.find_lack_of_room(workloads, quotas)

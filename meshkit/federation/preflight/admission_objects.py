@@ -87,7 +87,7 @@ class Workload:
 
 
 def get_ref(manifest: Manifest) -> Ref:
-    """Return the reference of an object from ``select_workloads``."""
+    """Return the reference of a manifest that names its namespace."""
     return Ref(manifest["kind"], manifest["metadata"]["name"], manifest["metadata"]["namespace"])
 
 

@@ -32,7 +32,7 @@ def get_installed_target(
 
 
 def complete(federation: Federation, _: UpgradeTarget) -> Federation:
-    """Return the federation unchanged, because its datacenters' values already have the version."""
+    """Return the federation unchanged, because the upgrade has stored the version in each datacenter's values."""
     return federation
 
 
