@@ -7,7 +7,7 @@ datacenter: dc1
 consulName: consul
 image: docker.io/envoyproxy/envoy:v1.36.13
 imageConsul: docker.io/hashicorp/consul:1.22.7
-# Image for the agent, which needs only Python 3.11 or later.
+# Image for the agent and the keeper, which need only Python 3.11 or later.
 imagePython: docker.io/library/python:3.13.15-slim-trixie
 imagePullPolicy: IfNotPresent
 # For registries that require credentials: [{name: SECRET}]
@@ -49,6 +49,16 @@ agent:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 256Mi}
+# Renews the Consul servers' certificates and repairs the mesh between commands, in the Deployment mesh-keeper.
+keeper:
+  enabled: true
+  # ConfigMap with the program in the key keeper.zip. Without it, the chart installs no keeper.
+  archive: ""
+  # Name of the primary datacenter.
+  primary: ""
+  resources:
+    requests: {cpu: 5m, memory: 32Mi}
+    limits: {memory: 128Mi}
 monitoring:
   # Add annotations by which Prometheus finds pods, unless there is a ServiceMonitor.
   # If false, the settings below have no effect.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 CA = "meshkit-ca"
 SERVER_CERT = "meshkit-server-cert"
+FUTURE_CERTS = "meshkit-future-certs"
 GOSSIP = "meshkit-gossip"
 TOKENS = {
     "bootstrap": "meshkit-bootstrap-token",
@@ -23,6 +24,7 @@ CONSUL_RELEASE = "consul"
 SERVERS = "consul-server"
 GATEWAY = "consul-mesh-gateway"
 PROBE = "mesh-probe"
+KEEPER = "mesh-keeper"
 GATEWAY_PODS = "consul-mesh-gateway-pods"
 SERVER_API = "consul-server-api"
 """The Service for the servers' HTTPS and gRPC ports."""

@@ -9,6 +9,7 @@ from meshkit.consul import images, metrics, placement
 from meshkit.consul.names import CA, CONSUL_RELEASE, probe_service
 from meshkit.consul.values import Values, refer_to_token, upstream_ports
 from meshkit.federation.charts.choice import get_chart
+from meshkit.keeper import program
 from meshkit.model.federation import Datacenter, Federation
 
 SCHEDULE_IMAGES = ("imagePython", "imagePullPolicy", "imagePullSecrets")
@@ -42,6 +43,7 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -
             for other, port in upstream_ports(federation, datacenter).items()
         ],
         "agent": {"archive": archive, "federation": federation.name},
+        "keeper": {"archive": program.get_archive_name(), "primary": federation.primary.name},
         **metrics.create_probe_values(datacenter, server_token=get_chart(federation).metrics_token),
     }
     return merge(values, datacenter.probe)

@@ -66,6 +66,12 @@ class Datacenter:
     probe: Mapping[str, Any] = field(default_factory=dict, hash=False, compare=True)
     """The user's Helm values for the mesh probe."""
 
+    @property
+    def has_keeper(self) -> bool:
+        """Return False if the user has turned the keeper off."""
+        keeper = self.probe.get("keeper")
+        return not (isinstance(keeper, Mapping) and keeper.get("enabled") is False)
+
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> Datacenter:
         """Create a datacenter from parsed JSON. Raise TypeError for unknown keys."""

@@ -334,6 +334,9 @@ def _probe(name: str, namespace: str, values: Mapping[str, Any]) -> Iterator[Man
     ports = {upstream["datacenter"]: upstream["port"] for upstream in values.get("upstreams", ())}
     made["spec"]["template"]["metadata"].setdefault("annotations", {})["meshkit.dev/upstream-ports"] = json.dumps(ports)
     yield made
+    keeper = values.get("keeper", {})
+    if keeper.get("archive") and keeper.get("enabled", True):
+        yield _workload("Deployment", _meta("mesh-keeper", namespace, labels | {"app": "mesh-keeper"}), keeper)
 
 
 def _digits(name: str, namespace: str, values: Mapping[str, Any]) -> Iterator[Manifest]:

@@ -3,7 +3,7 @@ The servers' configuration without secrets. files/server.sh adds those from moun
 
 leave_on_terminate is off, because other datacenters remove servers that leave, and never join a primary again whose only
 server has left (hashicorp/consul#12658). If a server just stops, they wait for it. For the same reason, autopilot must not
-replace a server that restarts.
+replace a server that restarts. auto_reload_config loads the certificates that the keeper installs.
 */}}
 {{- define "consul.config" -}}
 {{- $g := .Values.global -}}
@@ -30,6 +30,7 @@ replace a server that restarts.
   "retry_interval" "1s"
   "retry_interval_wan" "250ms"
   "disable_update_check" true
+  "auto_reload_config" true
   "leave_on_terminate" false
   "performance" (dict "raft_multiplier" 1)
   "ports" (dict "http" -1 "https" 8501 "grpc" -1 "grpc_tls" 8503 "server" 8300 "serf_lan" 8301 "serf_wan" 8302 "dns" 8600)

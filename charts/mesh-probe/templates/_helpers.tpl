@@ -163,6 +163,7 @@ capabilities: {drop: [ALL]}
 {{- $rules = printf "%s%s\n" $rules (trimSuffix "\n" $groups) -}}
 {{- end -}}
 {{- $rules = $rules | replace "@source@" .Values.datacenter -}}
+{{- $rules = $rules | replace "@keeper@" (ternary "0" "1" (empty (include "keeper.isEnabled" .))) -}}
 {{- range $name, $isEnabled := pick .Values.monitoring.consul "gateways" "servers" -}}
 {{- $rules = $rules | replace (printf "@%s@" $name) (ternary "1" "0" $isEnabled) -}}
 {{- end -}}

@@ -14,11 +14,10 @@ from meshkit.federation import components
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
-from meshkit.federation.install import gateway_replacement, releases, timers, workloads
+from meshkit.federation.install import gateway_replacement, programs, releases, timers, workloads
 from meshkit.federation.steps import gateways
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
-from meshkit.probes.control import probe_agent
 
 TASK = "proxies"
 
@@ -42,7 +41,7 @@ def act(context: Context) -> None:
 
     def prepare(dc: Datacenter) -> None:
         gateway_replacement.finish_interrupted(context, TASK, dc)
-        probe_agent.create_config_maps(context, dc, releases.create_probe_spec(context, dc).values)
+        programs.create_config_maps(context, dc, releases.create_probe_spec(context, dc))
 
     def ensure(dc: Datacenter) -> None:
         wanted = releases.create_probe_spec(context, dc)
@@ -58,7 +57,7 @@ def act(context: Context) -> None:
         timers.share_members(context, dc)
         workloads.wait_until_ready(context, TASK, dc, probes)
         gateways.exclude_unready_pods(context, dc)
-        probe_agent.delete_old_archives(context, dc)
+        programs.delete_old_archives(context, dc)
 
     try:
         context.each(prepare)
@@ -88,5 +87,7 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
     change = releases.find_change(context, datacenter, releases.create_probe_spec(context, datacenter))
     if change:
         yield change
+    elif programs.is_keeper_missing(context, datacenter):
+        yield Change("create", "ConfigMap with the keeper's program", datacenter.name)
     else:
         yield from workloads.find_unready(context, datacenter, *workloads.get_workloads(context))

@@ -19,13 +19,12 @@ from meshkit.events import Finished, Progress, Started, TaskFailed
 from meshkit.federation import shared_state
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import releases, workloads
+from meshkit.federation.install import programs, releases, workloads
 from meshkit.federation.steps import verify
 from meshkit.federation.steps.datacenters import update_consul, verify_datacenters
 from meshkit.federation.upgrade_commands import format_command
 from meshkit.model.changes import DatacenterUpgrade
 from meshkit.model.federation import Datacenter, Federation
-from meshkit.probes.control import probe_agent
 
 TASK = "upgrade"
 EXPECTED_S = 60.0
@@ -120,10 +119,10 @@ def _upgrade_datacenter(context: Context, move: DatacenterUpgrade) -> None:
         context.observe(Progress(TASK, text, datacenter.name))
     update_consul(context, TASK, datacenter, addresses)
     probe = releases.create_probe_spec(context, datacenter)
-    probe_agent.create_config_maps(context, datacenter, probe.values)
+    programs.create_config_maps(context, datacenter, probe)
     releases.install(context, TASK, datacenter, probe)
     workloads.wait_until_ready(context, TASK, datacenter, *workloads.get_workloads(context))
-    probe_agent.delete_old_archives(context, datacenter)
+    programs.delete_old_archives(context, datacenter)
 
 
 def _replace_datacenters(federation: Federation, moves: Sequence[DatacenterUpgrade]) -> Federation:

@@ -200,7 +200,7 @@ def _extra_config(datacenter: Datacenter) -> str:
     """Return Consul's settings as JSON. The user's settings override meshkit's.
 
     Return invalid settings unchanged, so that Helm rejects them. The short retry interval lets a secondary join soon
-    after the primary's gateway is ready.
+    after the primary's gateway is ready. Servers must reload the certificates that the keeper installs.
     """
     server = datacenter.values.get("server")
     theirs = server.get("extraConfig") if isinstance(server, Mapping) else None
@@ -210,7 +210,7 @@ def _extra_config(datacenter: Datacenter) -> str:
         over = None
     if not isinstance(over, Mapping):
         return str(theirs)
-    return json.dumps({"disable_update_check": True, "retry_interval_wan": "3s", **over})
+    return json.dumps({"disable_update_check": True, "retry_interval_wan": "3s", "auto_reload_config": True, **over})
 
 
 def create_shutdown_delay(image: str, *, user: int | None) -> dict[str, Any]:

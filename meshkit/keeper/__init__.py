@@ -1,0 +1,1 @@
+"""The keeper, which runs in each cluster and does what a federation needs between commands."""

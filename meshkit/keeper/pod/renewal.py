@@ -1,0 +1,116 @@
+"""Copy the next of the future certificates to the Secret that the Consul servers mount.
+
+meshkit has issued these certificates in advance, so the keeper needs no CA key. The servers reload changed files.
+"""
+
+from __future__ import annotations
+
+import base64
+import time
+from collections.abc import Iterator, Sequence
+from http import HTTPStatus
+
+from meshkit.consul import names
+from meshkit.keeper.pod.certificates import KeyPair, is_accepted, read_validity
+from meshkit.keeper.pod.settings import Settings
+from meshkit.keeper.pod.tasks import create_gauge
+from meshkit.pods.inside.errors import ProgramError, StatusError
+from meshkit.pods.inside.kubernetes import ApiClient, Object
+from meshkit.pods.inside.log import log_event
+from meshkit.pods.inside.prometheus import MetricFamily
+
+SETTLING_SHARE = 1 / 365
+"""The share of its lifetime for which a certificate waits after its start, because the clocks of clusters differ."""
+
+TRIAL_INTERVAL_S = 600.0
+"""Seconds between dry runs, which find a missing permission or an admission policy months before a renewal."""
+
+
+class Renewal:
+    """Replaces the servers' certificate if a newer one is due, or if clients would refuse it."""
+
+    name = "renewal"
+
+    def __init__(self, settings: Settings, api: ApiClient) -> None:
+        self._settings = settings
+        self._api = api
+        self._next_trial = 0.0
+
+    def run(self) -> Iterator[MetricFamily]:
+        """Renew the certificate if needed, and yield the end of the last one."""
+        # Read this Secret first. If a rotation then changes it, the API server refuses the write.
+        secret = self._api.request("GET", self._get_path(names.SERVER_CERT))
+        ca = _decode(self._api.request("GET", self._get_path(names.CA)), "tls.crt")
+        future = self._read_future()
+        usable = self._select_accepted(future, ca)
+        current = next(iter(self._select_accepted(_read_pairs(secret), ca)), None)
+        chosen = choose(current, usable, time.time())
+        if chosen is None:
+            raise ProgramError(f"neither Secret {names.SERVER_CERT} nor {names.FUTURE_CERTS} has a valid certificate")
+        remaining = [chosen, *future] if usable else [chosen]
+        yield create_gauge(
+            "meshkit_keeper_certificates_end_timestamp_seconds",
+            "End of the last server certificate that the keeper can install.",
+            max(pair.validity.end for pair in remaining),
+        )
+        if chosen is not current:
+            self._write(secret, chosen)
+            log_event("certificate_installed", not_before=chosen.validity.start, not_after=chosen.validity.end)
+        elif usable and time.monotonic() >= self._next_trial:
+            self._write(secret, future[-1], "&dryRun=All")
+            self._next_trial = time.monotonic() + TRIAL_INTERVAL_S
+
+    def _read_future(self) -> list[KeyPair]:
+        try:
+            return _read_pairs(self._api.request("GET", self._get_path(names.FUTURE_CERTS)))
+        except StatusError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return []  # meshkit ran on a machine without the CA key
+
+    def _select_accepted(self, pairs: Sequence[KeyPair], ca: str) -> list[KeyPair]:
+        now = time.time()
+        valid = [pair for pair in pairs if pair.validity.start <= now < pair.validity.end]
+        return [pair for pair in valid if is_accepted(pair, ca, self._settings.server_name)]
+
+    def _write(self, secret: Object, pair: KeyPair, options: str = "") -> None:
+        data = {**secret["data"], "tls.crt": _encode(pair.certificate), "tls.key": _encode(pair.key)}
+        path = f"{self._get_path(names.SERVER_CERT)}?fieldManager={names.KEEPER}{options}"
+        try:
+            self._api.request("PUT", path, {**secret, "data": data})
+        except StatusError as error:  # the message of an admission webhook can quote the key
+            raise ProgramError(f"can't update Secret {names.SERVER_CERT}: HTTP {error.status}") from None
+
+    def _get_path(self, secret: str) -> str:
+        return f"/api/v1/namespaces/{self._settings.namespace}/secrets/{secret}"
+
+
+def choose(current: KeyPair | None, usable: Sequence[KeyPair], now: float) -> KeyPair | None:
+    """Return the certificate that the servers should use. Pass only certificates that clients accept now."""
+    settled = [pair for pair in usable if now >= pair.validity.start + pair.validity.lifetime_s * SETTLING_SHARE]
+    candidates = [current, *settled] if current else settled
+    return max(candidates or usable, key=lambda pair: pair.validity.start, default=None)
+
+
+def _read_pairs(secret: Object) -> list[KeyPair]:
+    """Return each ``NAME.crt`` of a Secret with its ``NAME.key``, except for damaged certificates."""
+    pairs = []
+    for name in secret.get("data") or ():
+        if not name.endswith(".crt"):
+            continue
+        certificate = _decode(secret, name)
+        try:
+            validity = read_validity(certificate)
+        except ValueError:
+            continue
+        pairs.append(KeyPair(certificate, _decode(secret, f"{name.removesuffix('.crt')}.key"), validity))
+    return pairs
+
+
+def _decode(secret: Object, key: str) -> str:
+    data = secret.get("data") or {}
+    return base64.b64decode(data.get(key) or "").decode("ascii", errors="ignore")
+
+
+def _encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
