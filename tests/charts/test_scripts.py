@@ -84,6 +84,18 @@ def test_edit_that_does_not_apply_stops_pod(tmp_path, script, key):
     assert f'no line matches "{key}"' in done.output
 
 
+@pytest.mark.parametrize("script", [GATEWAY, SIDECAR])
+def test_envoy_resolves_only_service_of_servers(tmp_path, script):
+    other = {"name": "self_admin", "type": "STATIC", "socket_address": {"address": "192.0.2.5", "port_value": 1}}
+    clusters = [other, other | {"name": "local_agent"}, other]
+
+    done = run(tmp_path, script, cluster=CLUSTER | {"clusters": clusters})
+
+    before, servers, after = done.parse("envoy/bootstrap.json")["clusters"]
+    assert (servers["type"], servers["socket_address"]["address"]) == ("LOGICAL_DNS", "consul-server-api")
+    assert before == after == other
+
+
 def test_gateway_that_waits_for_servers_handles_sigterm(tmp_path: Path) -> None:
     # The first process of a container gets only the signals that it handles. Others end this process with -15.
     done = run(tmp_path, GATEWAY, curl='#!/bin/sh\nkill -TERM "$SCRIPT_PID"\nexit 7\n')

@@ -94,3 +94,8 @@ END
 edit '"validation_context": {' '"validation_context_sds_secret_config": {"name": "ca",'
 edit '"trusted_ca": {' '"sds_config": {'
 edit '"inline_string": "-----BEGIN.*' "\"path_config_source\": {\"path\": \"$work/ca.json\"}"
+
+# Let Envoy resolve the servers' Service. Consul has resolved it only once, but a re-created Service has another address.
+servers='/"name": "local_agent"/,/"port_value"/'
+sed -i -e "${servers}s|\"type\": \"STATIC\"|\"type\": \"LOGICAL_DNS\", \"dns_lookup_family\": \"V4_PREFERRED\"|" \
+  -e "${servers}s|\"address\": \"[^\"]*\"|\"address\": \"$SERVER_HOST\"|" "$work/bootstrap.json"

@@ -213,6 +213,7 @@ data:
         "enable_token_persistence": false,
         "enabled": true
       },
+      "auto_reload_config": true,
       "bind_addr": "0.0.0.0",
       "bootstrap_expect": 1,
       "client_addr": "0.0.0.0",

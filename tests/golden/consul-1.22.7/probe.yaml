@@ -1,4 +1,29 @@
 ---
+# Source: mesh-probe/templates/keeper.yaml
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: mesh-keeper
+  namespace: consul
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+spec:
+  podSelector:
+    matchLabels: {app: mesh-keeper}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - namespaceSelector:
+            matchExpressions:
+              - key: kubernetes.io/metadata.name
+                operator: In
+                values: ["kube-system","monitoring"]
+      ports:
+        - {port: 9100, protocol: TCP}
+---
 # Source: mesh-probe/templates/networkpolicy.yaml
 # Connections to upstream ports use this probe's identity, so other pods may only connect to the sidecar's listener, which
 # applies intentions. meshkit uses port forwards, which need no rule. Monitoring may also connect to the agent's port, which
@@ -42,6 +67,19 @@ spec:
                   - monitoring
       ports:
         - {port: 9100, protocol: TCP}
+---
+# Source: mesh-probe/templates/keeper.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: mesh-keeper
+  namespace: consul
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+automountServiceAccountToken: false
 ---
 # Source: mesh-probe/templates/serviceaccount.yaml
 apiVersion: v1
@@ -314,6 +352,28 @@ data:
       "source": "aks"
     }
 ---
+# Source: mesh-probe/templates/keeper.yaml
+# The keeper can't re-create a deleted Secret, because "create" would give it the token of any service account.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: mesh-keeper
+  namespace: consul
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+rules:
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [meshkit-ca, meshkit-future-certs]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [meshkit-server-cert]
+    verbs: [get, update]
+---
 # Source: mesh-probe/templates/role.yaml
 # The agent may update its own ConfigMaps. meshkit creates them, because "create" can't be limited to names. Neither can
 # "list", which finds the results of an earlier pod. So the agent can read all ConfigMaps in this namespace, but no Secrets.
@@ -359,6 +419,21 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list]
+---
+# Source: mesh-probe/templates/keeper.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: mesh-keeper
+  namespace: consul
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: mesh-keeper}
+subjects:
+  - {kind: ServiceAccount, name: mesh-keeper, namespace: consul}
 ---
 # Source: mesh-probe/templates/role.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -587,6 +662,102 @@ spec:
             sources:
               - serviceAccountToken: {path: token, expirationSeconds: 3600}
               - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+---
+# Source: mesh-probe/templates/keeper.yaml
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: mesh-keeper
+  namespace: consul
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {app: mesh-keeper}
+  template:
+    metadata:
+      labels:
+        app: mesh-keeper
+        chart: mesh-probe-0.3.0
+        heritage: Helm
+        release: mesh-probe
+        sidecar.istio.io/inject: "false"
+        istio.io/dataplane-mode: none
+      annotations:
+        consul.hashicorp.com/connect-inject: "false"
+        linkerd.io/inject: "disabled"
+        meshkit.dev/program: mesh-keeper-53c0fe909003
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9100"
+    spec:
+      serviceAccountName: mesh-keeper
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 5
+      enableServiceLinks: false
+      nodeSelector:
+        kubernetes.io/os: linux
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 100
+        runAsGroup: 1000
+        fsGroup: 1000
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: keeper
+          image: docker.io/library/python:3.13.15-slim-trixie
+          imagePullPolicy: IfNotPresent
+          command: [python3, /keeper/keeper.zip, "{\"datacenter\":\"aks\",\"namespace\":\"consul\",\"primary\":\"aks\"}"]
+          ports:
+            - {name: metrics, containerPort: 9100}
+          readinessProbe:
+            # The pod is ready while it can renew certificates. A minute of failures outlasts a restart of the API server.
+            httpGet: {path: /ready, port: metrics}
+            periodSeconds: 3
+            timeoutSeconds: 3
+            failureThreshold: 20
+          livenessProbe:
+            httpGet: {path: /metrics, port: metrics}
+            periodSeconds: 30
+            timeoutSeconds: 5
+            failureThreshold: 4
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources:
+            limits:
+              memory: 128Mi
+            requests:
+              cpu: 5m
+              memory: 32Mi
+          volumeMounts:
+            - {name: keeper, mountPath: /keeper, readOnly: true}
+            - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
+            - {name: api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: keeper
+          configMap: {name: mesh-keeper-53c0fe909003}
+        - name: ca
+          secret:
+            secretName: meshkit-ca
+            defaultMode: 0440
+            items: [{key: tls.crt, path: ca.crt}]
+        - name: api
+          projected:
+            defaultMode: 0440
+            sources:
+              # A re-created service account invalidates the token, so use the shortest lifetime.
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
+              - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
 ---
 # Source: mesh-probe/templates/tests/ready.yaml
 apiVersion: v1

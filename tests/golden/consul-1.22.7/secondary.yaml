@@ -259,6 +259,7 @@ data:
         "enable_token_replication": true,
         "enabled": true
       },
+      "auto_reload_config": true,
       "autopilot": {
         "min_quorum": 3
       },
