@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from meshkit.consul.names import CONSUL_RELEASE
+from meshkit.consul.names import CONSUL_RELEASE, probe_service
 from meshkit.errors import MeshkitError
 from meshkit.federation import components
 from meshkit.federation.charts.choice import get_chart
@@ -56,6 +56,8 @@ def act(context: Context) -> None:
         workloads.wait_until_ready(context, TASK, dc, *consul_workloads, meanwhile=prompt)
         timers.share_members(context, dc)
         workloads.wait_until_ready(context, TASK, dc, probes)
+        if _is_probe_unregistered(context, dc):
+            workloads.restart(context, TASK, dc, probes, f"registration at {context.clock.now().isoformat()}")
         gateways.exclude_unready_pods(context, dc)
         programs.delete_old_archives(context, dc)
 
@@ -89,5 +91,15 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
         yield change
     elif programs.is_keeper_missing(context, datacenter):
         yield Change("create", "ConfigMap with the keeper's program", datacenter.name)
-    else:
-        yield from workloads.find_unready(context, datacenter, *workloads.get_workloads(context))
+    elif unready := workloads.find_unready(context, datacenter, *workloads.get_workloads(context)):
+        yield from unready
+    elif _is_probe_unregistered(context, datacenter):
+        yield Change("replace", "mesh probe pod", datacenter.name, "Consul's catalog lacks the mesh probe")
+
+
+def _is_probe_unregistered(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether Consul has lost the entry that the mesh probe writes only when its pod starts."""
+    try:
+        return probe_service(datacenter.name) not in context.consul(datacenter.name).services(datacenter.name)
+    except MeshkitError:
+        return False  # the step "verify" reports servers that don't respond

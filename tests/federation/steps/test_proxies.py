@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import DeadlineError
@@ -40,6 +41,15 @@ def test_new_datacenter_changes_all_probes(mesh: FakeFederation) -> None:
         ("update", "eks"),
         ("create", "gke"),
     ]
+
+
+def test_probe_restarts_only_where_catalog_lacks_it(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(FakeConsul, "services", lambda *_: {"mesh-probe-aks": []})
+    assert [(c.what, c.datacenter) for c in proxies.plan(mesh.context())] == [("mesh probe pod", "eks")]
+    proxies.act(mesh.context())
+    for name, cluster in mesh.clusters.items():
+        probe = cluster.find(Ref("Deployment", "mesh-probe", "consul"))
+        assert ("registration at" in str(probe)) == (name == "eks")
 
 
 def test_unready_probe_is_described(world: FakeFederation) -> None:
