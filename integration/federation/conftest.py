@@ -61,7 +61,7 @@ def expire_certificate(monkeypatch: pytest.MonkeyPatch) -> Callable[[Mesh, str],
         with connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
             load = profiles.load
             with monkeypatch.context() as patch:
-                patch.setattr(profiles, "load", lambda name: replace(load(name), validity=VALIDITY))
+                patch.setattr(profiles, "load", lambda name: replace(load(name), validity=VALIDITY, future=0))
                 end = certificates.read_time(context) + VALIDITY
                 certificates.replace_certificate(context, chosen, end - VALIDITY)
             server_reload.reload_servers(context, "test", chosen)

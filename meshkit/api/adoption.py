@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from meshkit.api import federations
 from meshkit.api.results import Result
 from meshkit.config.problem import Problem
 from meshkit.errors import CombinedError, MeshkitError, UsageError
@@ -18,7 +19,7 @@ from meshkit.federation.charts.official.adopt.installation import Installation
 from meshkit.federation.charts.official.adopt.take_over import ChartOptions
 from meshkit.federation.context import Context
 from meshkit.federation.desired import defaults
-from meshkit.federation.install import dropped_objects, releases
+from meshkit.federation.install import dropped_objects
 from meshkit.federation.mesh_yaml import consul_chart
 from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import preflight
@@ -85,7 +86,7 @@ def adopt(  # noqa: PLR0913 - the options of the command
         deletion_plans.approve(context, dropped_objects.list_deletions(context), ask, losses=losses)
         if dry_run:
             return None
-        return Result(context.federation, _take_over(context, found), releases.get_gateway_addresses(context) or {})
+        return federations.create_result(context, _take_over(context, found))
 
 
 def _describe_losses(found: Sequence[Installation], federation: Federation) -> list[str]:

@@ -73,6 +73,7 @@ def restore(caller: Caller, backup: Backup, passphrase: bytes | None, name: str,
         caller.connect(federation, state, all_of_them=True) as opened,
         lock.held(defaults.resolve_defaults(opened)) as locked,
     ):
+        restore_steps.use_certificates(locked, backup)
         results = runner.run(
             locked, exposing.add_step(locked, restore_steps.create_steps(locked.federation, name, backup))
         )

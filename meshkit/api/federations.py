@@ -11,7 +11,7 @@ from meshkit.api.results import Result
 from meshkit.errors import MeshkitError
 from meshkit.events import Note, ignore
 from meshkit.expose import proxy_config, proxy_objects, verification
-from meshkit.federation import lock, node_loss, runner, shared_state
+from meshkit.federation import deadlines, lock, node_loss, runner, shared_state
 from meshkit.federation.caller import Caller
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
@@ -25,6 +25,7 @@ from meshkit.federation.runner import STEPS
 from meshkit.federation.steps import trust
 from meshkit.federation.upgrade.plan import keep_release_series
 from meshkit.fleet import clients, deletion_plans
+from meshkit.model.changes import StepResult
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan
@@ -98,7 +99,13 @@ def _run(context: Context, shared: bytes | None) -> Result:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))
             context.observe(Note("stored the encrypted CA key in this cluster", context.federation.primary.name))
     get_chart(context.federation).application_pods.report_missing_sidecars(context)
-    return Result(context.federation, results, releases.get_gateway_addresses(context) or {})
+    return create_result(context, results)
+
+
+def create_result(context: Context, steps: tuple[StepResult, ...]) -> Result:
+    """Return the result of ``federate``'s steps, with the gateways' addresses and the next deadline."""
+    gateways = releases.get_gateway_addresses(context) or {}
+    return Result(context.federation, steps, gateways, deadline=deadlines.find_deadline(context))
 
 
 def render(

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.model.changes import Change, DatacenterUpgrade, StepResult
 from meshkit.model.federation import CheckResult, Federation, Problem
+from meshkit.model.renewal import Deadline
 from meshkit.report.plan import READ_ONLY
 
 if TYPE_CHECKING:
@@ -27,6 +28,8 @@ class Result:
     datacenters: tuple[str, ...] = ()
     """The datacenters that a backup, a restore or a schedule covers."""
     answers: tuple[Answer, ...] = ()
+    deadline: Deadline | None = None
+    """When the mesh stops without a further command, after ``federate`` and ``adopt``."""
 
     @property
     def federation(self) -> str:

@@ -6,9 +6,11 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from meshkit.checks.check import Check, Violation
-from meshkit.consul.names import CA, SERVER_CERT
+from meshkit.consul.names import CA, FUTURE_CERTS, KEEPER, SERVER_CERT
 from meshkit.model.federation import CertificateState, FederationState
 from meshkit.pki.inspect import RENEW_BELOW
+
+NOTICE = timedelta(days=120)
 
 
 def _find_different_ca(state: FederationState) -> Iterator[Violation]:
@@ -38,6 +40,21 @@ def _find_expiring(state: FederationState) -> Iterator[Violation]:
             if _get_share_left(certificate, now) < RENEW_BELOW:
                 text = f"{dc.name}: {certificate.name} expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC"
                 yield Violation(dc.name, text)
+
+
+def _find_stopped_renewal(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if dc.renewal.keeper_problem:
+            yield Violation(dc.name, f"{dc.name}: {dc.renewal.keeper_problem}")
+        elif dc.renewal.lacks_certificates:
+            text = f"{dc.name}: Secret {FUTURE_CERTS} has no usable certificate"
+            yield Violation(dc.name, text, hint="issue them on a machine with the CA key: meshkit federate")
+
+
+def _find_near_deadline(state: FederationState) -> Iterator[Violation]:
+    if (deadline := state.deadline) and deadline.at - state.seen_at < NOTICE:
+        text = f"{deadline.subject} is valid only until {deadline.at:%Y-%m-%d %H:%M} UTC"
+        yield Violation("", text, hint=f"replace it: {deadline.command}")
 
 
 def _get_share_left(certificate: CertificateState, now: datetime) -> float:
@@ -77,6 +94,23 @@ CHECKS = (
         hint="renew the CA with meshkit rotate ca, and server certificates with: meshkit federate",
         find_violations=_find_expiring,
         needs="cluster",
+        on_failure="warn",
+    ),
+    Check(
+        code="renewal_stopped",
+        category="trust",
+        fact="all keepers can renew the server certificates",
+        hint=f"restore the keeper with meshkit federate, or find the cause: {{kubectl}} logs deploy/{KEEPER}",
+        find_violations=_find_stopped_renewal,
+        needs="cluster",
+        on_failure="warn",
+    ),
+    Check(
+        code="deadline_near",
+        category="trust",
+        fact=f"no certificate needs a command in the next {NOTICE.days} days",
+        hint="find the certificate and its command: meshkit status",
+        find_violations=_find_near_deadline,
         on_failure="warn",
     ),
 )

@@ -211,6 +211,6 @@ def _print_result(result: Result, output: str) -> None:
     from meshkit.report import plan
 
     if output == "json":
-        console.print_json(plan.result_as_json(result.desired, result.steps, result.gateways))
+        console.print_json(plan.result_as_json(result.desired, result.steps, result.gateways, result.deadline))
     else:
-        typer.echo(plan.result_as_text(result.desired, result.steps, result.gateways))
+        typer.echo(plan.result_as_text(result.desired, result.steps, result.gateways, result.deadline))

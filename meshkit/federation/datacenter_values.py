@@ -9,7 +9,6 @@ from meshkit.consul import images, metrics, placement
 from meshkit.consul.names import CA, CONSUL_RELEASE, probe_service
 from meshkit.consul.values import Values, refer_to_token, upstream_ports
 from meshkit.federation.charts.choice import get_chart
-from meshkit.keeper import program
 from meshkit.model.federation import Datacenter, Federation
 
 SCHEDULE_IMAGES = ("imagePython", "imagePullPolicy", "imagePullSecrets")
@@ -29,8 +28,8 @@ def consul_values(federation: Federation, datacenter: Datacenter, addresses: Map
     return get_chart(federation).values.create_values(federation, datacenter, addresses)
 
 
-def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -> Values:
-    """Return the values for the probe's release. ``archive`` is the ConfigMap with the agent's program."""
+def probe_values(federation: Federation, datacenter: Datacenter, archive: str, keeper_archive: str = "") -> Values:
+    """Return the values for the probe's release. The archives are the ConfigMaps with the agent and the keeper."""
     values = {
         **choose_probe_images(federation, datacenter),
         "service": probe_service(datacenter.name),
@@ -43,7 +42,7 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str) -
             for other, port in upstream_ports(federation, datacenter).items()
         ],
         "agent": {"archive": archive, "federation": federation.name},
-        "keeper": {"archive": program.get_archive_name(), "primary": federation.primary.name},
+        "keeper": {"archive": keeper_archive, "primary": federation.primary.name},
         **metrics.create_probe_values(datacenter, server_token=get_chart(federation).metrics_token),
     }
     return merge(values, datacenter.probe)

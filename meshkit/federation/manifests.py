@@ -14,6 +14,7 @@ from meshkit.files import formats
 from meshkit.kubernetes import MANAGED
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pki.material import PrivateKey
+from meshkit.pki.series import Series
 
 FEDERATION_CONFIGMAP = "meshkit-federation"
 STATE_SECRET = "meshkit-state"  # noqa: S105 - the name of a Secret
@@ -131,6 +132,15 @@ def create_server_secret(datacenter: Datacenter, server: tuple[str, PrivateKey])
     return _secret(
         names.SERVER_CERT, datacenter, {"tls.crt": certificate, "tls.key": key.reveal()}, "kubernetes.io/tls"
     )
+
+
+def create_future_secret(datacenter: Datacenter, series: Series) -> Manifest:
+    """Create the Secret with the future server certificates and their keys, which no pod mounts."""
+    data = {}
+    for number, (certificate, key) in enumerate(series.pairs):
+        data[f"{number:03}.crt"] = certificate
+        data[f"{number:03}.key"] = key.reveal()
+    return _secret(names.FUTURE_CERTS, datacenter, data)
 
 
 def needs_apply(wanted: Manifest, found: Manifest | None) -> bool:

@@ -18,6 +18,7 @@ from meshkit.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
 from meshkit.consul.running_envoys import list_envoys
 from meshkit.errors import MeshkitError
+from meshkit.federation import deadlines
 from meshkit.federation.context import Context
 from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import Call, call_all, call_each
@@ -132,6 +133,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
         certificates=tuple(_read_certificates(kube, dc, time)),
+        renewal=deadlines.read_renewal(kube, dc, time),
     )
 
 
@@ -201,9 +203,10 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
         consul.wan_members,
         consul.leader,
         lambda: "" if dc.primary else acl.find_replication_problem(consul.acl_replication()),
+        partial(deadlines.read_mesh_ca_deadline, consul),
     ]
     found = call_each(lambda read: read(), reads, limit=CONSUL_READS)
-    (catalogs, unavailable), rules, defaults, resolvers, gateways, members, leader, replication = found
+    (catalogs, unavailable), rules, defaults, resolvers, gateways, members, leader, replication, deadline = found
     intentions = config_entries.intentions(rules)
     allowed = {rule.destination for rule in intentions if rule.action == "allow"}
     return ConsulState(
@@ -223,6 +226,7 @@ def _read_consul(consul: Consul, dc: Datacenter, neighbor: str) -> ConsulState:
         failovers=failover.parse(defaults, resolvers),
         accessible=frozenset(allowed | {name for _, name in config_entries.find_permission_pairs(rules)}),
         version=find_oldest_version(members, dc.name),
+        ca_deadline=deadline,
     )
 
 

@@ -26,6 +26,7 @@ MEMORY_VALUES = {
     ("mesh-probe", "echo"): "probe",
     ("mesh-probe", "sidecar"): "probe",
     ("mesh-probe", AGENT_CONTAINER): "probe.agent",
+    ("mesh-keeper", "keeper"): "probe.keeper",
 }
 """The keys in mesh.yaml that contain the resources of a container, by its pod's component or app, and its name."""
 

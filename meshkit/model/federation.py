@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from meshkit.model.exposure import ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.model.nodes import Crowding, LostNode
+from meshkit.model.renewal import Deadline, RenewalState, find_first
 
 DEFAULT_NAMESPACE = "consul"
 DEFAULT_FEDERATION = "mesh"
@@ -252,6 +253,7 @@ class ConsulState:
     """Services, or ``*``, to which an intention allows connections."""
     version: str = ""
     """The oldest Consul version among this datacenter's servers."""
+    ca_deadline: Deadline | None = None
 
 
 @dataclass(frozen=True)
@@ -284,6 +286,7 @@ class DatacenterState:
     lost_nodes: tuple[LostNode, ...] = ()
     crowding: tuple[Crowding, ...] | None = None
     """The replicas that are not spread, or None if the cluster's nodes were not listed."""
+    renewal: RenewalState = field(default_factory=RenewalState)
 
 
 @dataclass(frozen=True)
@@ -348,6 +351,13 @@ class FederationState:
     problems: tuple[Problem, ...] = ()
     examined: str = ""
     """The results of all checks, their findings by severity, and their subjects. ``health.evaluator`` adds these."""
+
+    @property
+    def deadline(self) -> Deadline | None:
+        """Return when the mesh stops without a command, or None if a datacenter can't be read."""
+        servers = (dc.renewal.deadline for dc in self.datacenters)
+        proxies = (dc.consul.ca_deadline if dc.consul else None for dc in self.datacenters)
+        return find_first(*servers, *proxies)
 
     @property
     def healthy(self) -> bool:

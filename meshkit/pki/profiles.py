@@ -32,6 +32,8 @@ class CertProfile:
     skew: timedelta
     dns: tuple[str, ...] = ()
     ip: tuple[str, ...] = ()
+    future: int = 0
+    """The number of certificates to issue in advance."""
 
     def sans(self, *, datacenter: str, namespace: str) -> Sans:
         """Return the subject alternative names for a datacenter's certificate."""
@@ -54,6 +56,7 @@ def load(name: str) -> CertProfile:
             skew=timedelta(minutes=content["skew_minutes"]),
             dns=tuple(content.get("dns", ())),
             ip=tuple(content.get("ip", ())),
+            future=content.get("future", 0),
         )
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise UsageError(f"certificate profile {path}: {error}", hint="see certs/README.md") from error

@@ -8,7 +8,9 @@ from typing import Any
 
 from meshkit.model.changes import Change, StepResult
 from meshkit.model.federation import Federation, host_port
+from meshkit.model.renewal import Deadline
 from meshkit.platforms.catalog import get_platform
+from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table
 from meshkit.runtime import hints
 
@@ -50,12 +52,19 @@ def as_json(federation: Federation, steps: Steps) -> dict[str, Any]:
     }
 
 
-def result_as_text(federation: Federation, results: Sequence[StepResult], addresses: Mapping[str, str]) -> str:
+def result_as_text(
+    federation: Federation,
+    results: Sequence[StepResult],
+    addresses: Mapping[str, str],
+    deadline: Deadline | None = None,
+) -> str:
     """Return text with the result, the gateways' addresses, and commands that users can run next."""
     lines = [f"federation {federation.name} is ready after {sum(r.seconds for r in results):.1f} s"]
     for dc in federation.datacenters:
         role = "primary" if dc.primary else "secondary"
         lines.append(f"  {dc.name:<12} {role:<10} gateway {host_port(addresses.get(dc.name, '?'), dc.gateway_port)}")
+    if deadline:
+        lines.append(f"  {hints.complete(describe_deadline(deadline))}")
     if not federation.pairs:
         return "\n".join([*lines, hints.complete("next: add another cluster with meshkit federate CONTEXT")])
     lines.append("  verified the mesh between all datacenters")
@@ -63,7 +72,10 @@ def result_as_text(federation: Federation, results: Sequence[StepResult], addres
 
 
 def result_as_json(
-    federation: Federation, results: Sequence[StepResult], addresses: Mapping[str, str]
+    federation: Federation,
+    results: Sequence[StepResult],
+    addresses: Mapping[str, str],
+    deadline: Deadline | None = None,
 ) -> dict[str, Any]:
     """Return the result as JSON-ready data, with the duration of each step in seconds."""
     return {
@@ -75,6 +87,7 @@ def result_as_json(
         ],
         "steps": [{"name": r.name, "seconds": round(r.seconds, 3), "changes": _as_json(r.changes)} for r in results],
         "seconds": round(sum(r.seconds for r in results), 3),
+        "deadline": deadline_as_json(deadline),
     }
 
 

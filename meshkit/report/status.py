@@ -17,6 +17,7 @@ from meshkit.model.federation import (
     host_port,
 )
 from meshkit.model.nodes import LostNode
+from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table, format_time
 
 COLUMNS = (
@@ -62,6 +63,7 @@ def as_json(seen: FederationState) -> dict[str, Any]:
             for link in seen.links
         ],
         "unfinished_rotations": list(seen.unfinished_rotations),
+        "deadline": deadline_as_json(seen.deadline),
     }
 
 
@@ -104,6 +106,8 @@ def remarks(seen: FederationState) -> Iterator[str]:
         yield f"! a rotation is unfinished, so old secrets can still be valid. To finish it, run: {command}"
     if len(seen.links) > MAX_LINKS:
         yield f"{sum(link.healthy for link in seen.links):,} of {len(seen.links):,} links are healthy"
+    if seen.deadline and seen.deadline.at > seen.seen_at:
+        yield describe_deadline(seen.deadline)
     subject = f"federation {seen.federation} is" if seen.federation else "the clusters are"
     yield f"examined {seen.examined}"
     yield f"{subject} {_get_verdict(seen)}"

@@ -20,6 +20,7 @@ NAMES = ("consul", "mesh-probe", "mesh-probe-schedule")
 NAMESPACE = "consul"
 ADDRESSES = {"aks": "192.0.2.1", "eks": "192.0.2.2"}
 ARCHIVE = "mesh-probe-agent-0123456789ab"
+KEEPER_ARCHIVE = "mesh-keeper-0123456789ab"
 
 Manifest = dict[str, Any]
 Values = dict[str, Any]
@@ -32,7 +33,7 @@ def meshkit_values(chart: str, place: int = 0, *, servers: int = 1, gateways: in
     described = Federation("mesh", (aks, eks))
     datacenter = described.datacenters[place]
     if chart == "mesh-probe":
-        return probe_values(described, datacenter, ARCHIVE)
+        return probe_values(described, datacenter, ARCHIVE, KEEPER_ARCHIVE)
     if chart == "mesh-probe-schedule":
         return schedule_values(datacenter.name)
     return consul_values(described, datacenter, ADDRESSES)

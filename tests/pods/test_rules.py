@@ -168,7 +168,10 @@ OWN_IMAGE = {"imagePython": IMAGE, "imagePullSecrets": SECRETS}
 SCHEDULE = rendering.schedule_values("aks") | datacenter_values.schedule_values(FEDERATION, PRIMARY, rendering.ARCHIVE)
 RELEASES = {
     "Consul": ("consul", datacenter_values.consul_values(FEDERATION, PRIMARY, rendering.ADDRESSES)),
-    "mesh probe": ("mesh-probe", datacenter_values.probe_values(FEDERATION, PRIMARY, rendering.ARCHIVE)),
+    "mesh probe": (
+        "mesh-probe",
+        datacenter_values.probe_values(FEDERATION, PRIMARY, rendering.ARCHIVE, rendering.KEEPER_ARCHIVE),
+    ),
     "plain agent": ("mesh-probe", OWN_IMAGE | {"mesh": False, "agent": {"archive": rendering.ARCHIVE}}),
     "schedule": ("mesh-probe-schedule", SCHEDULE),
     "schedule for nodes": ("mesh-probe-schedule", SCHEDULE | {"nodes": {"probes": SCHEDULE["probes"]}}),

@@ -26,6 +26,7 @@ from meshkit.federation.state.state_files import AUTHORITY, DAMAGE, IDENTITY, SE
 from meshkit.files import spool
 from meshkit.files.formats import UPGRADE_HINT, NewerVersionError
 from meshkit.files.inputs import KIB, MIB, format_size
+from meshkit.pki.series import Series
 
 KEY_BYTES = 32
 SCRYPT = {"n": 2**17, "r": 8, "p": 1}
@@ -34,6 +35,7 @@ SCRYPT = {"n": 2**17, "r": 8, "p": 1}
 INDEX = "backup.json"
 STATE = "state/"
 SNAPSHOTS = "snapshots/"
+FUTURE = "future/"
 SERVER_FILE = re.compile(rf"server-{LEGAL_NAME.pattern}\.pem")
 
 MAX_FILES = 5000
@@ -55,6 +57,8 @@ class Backup:
     files: Mapping[str, bytes] = field(repr=False)
     snapshots: Mapping[str, spool.Content] = field(repr=False)
     versions: Mapping[str, str]
+    future: Mapping[str, Series] = field(default_factory=dict, repr=False)
+    """The future server certificates by datacenter, with which a recovery needs no CA key."""
 
     @property
     def identity(self) -> FederationIdentity:
@@ -78,6 +82,7 @@ class Backup:
             INDEX: json.dumps(index).encode(),
             **{f"{STATE}{name}": content for name, content in self.files.items()},
             **{f"{SNAPSHOTS}{name}": content for name, content in self.snapshots.items()},
+            **{f"{FUTURE}{name}": series.dump().encode() for name, series in self.future.items()},
         }
         return spool.collect(encryption.encrypt(_pack(files), partial(_derive_key, passphrase)))
 
@@ -98,7 +103,13 @@ class Backup:
             files = _unpack(content)
             index: dict[str, Any] = json.loads(bytes(files[INDEX]))
             state = {name: bytes(part) for name, part in _select(files, STATE).items()}
-            backup = cls(datetime.fromisoformat(index["created_at"]), state, _select(files, SNAPSHOTS), index["consul"])
+            backup = cls(
+                datetime.fromisoformat(index["created_at"]),
+                files=state,
+                snapshots=_select(files, SNAPSHOTS),
+                versions=index["consul"],
+                future={name: Series.parse(bytes(part).decode()) for name, part in _select(files, FUTURE).items()},
+            )
             _check_content(backup)
         except NewerVersionError:  # its text can quote the backup
             raise NewerVersionError("a newer version of meshkit wrote the backup", hint=UPGRADE_HINT) from None

@@ -12,6 +12,7 @@ from meshkit.backends.base.kube import Ref
 from meshkit.consul import images
 from meshkit.consul.names import SERVERS
 from meshkit.errors import MeshkitError
+from meshkit.federation import future_certificates
 from meshkit.federation.backup.archive import PASSPHRASE, SUFFIX, Backup
 from meshkit.federation.context import Context
 from meshkit.federation.shared_state import read_secrets
@@ -40,9 +41,10 @@ def create_backup(context: Context) -> tuple[Backup, dict[str, MeshkitError]]:
     found, errors = call_all(calls)
     contents = {name: content for name, (_, content) in found.items()}
     versions = {name: version for name, (version, _) in found.items()}
-    return Backup(
-        context.clock.now(), files=context.state.export_files(), snapshots=contents, versions=versions
-    ), errors
+    reachable = [dc for dc in context.federation.datacenters if dc.name in found]
+    future = context.each(lambda dc: future_certificates.read(context.kube[dc.name], dc), reachable)
+    files = context.state.export_files()
+    return Backup(context.clock.now(), files=files, snapshots=contents, versions=versions, future=future), errors
 
 
 def _read_datacenter(context: Context, dc: Datacenter) -> tuple[str, spool.Content]:

@@ -24,6 +24,7 @@ from meshkit.federation.context import Context
 from meshkit.federation.install import charts, releases
 from meshkit.federation.state.secrets import TOKEN_NAMES, FederationSecrets
 from meshkit.federation.state.state_directory import State
+from meshkit.keeper import program as keeper_program
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pki import inspect
 from meshkit.pki.material import GossipKey, PrivateKey, Token
@@ -150,7 +151,9 @@ def _render_datacenter(
     probe = RenderedRelease(
         PROBE_RELEASE,
         ChartSource(PROBE_RELEASE, local=charts.get_probe_chart()),
-        datacenter_values.probe_values(federation, datacenter, probe_agent.get_archive_name()),
+        datacenter_values.probe_values(
+            federation, datacenter, probe_agent.get_archive_name(), keeper_program.get_archive_name()
+        ),
     )
     return RenderedDatacenter(
         datacenter,

@@ -18,6 +18,7 @@ from meshkit.federation import datacenter_values, manifests, node_loss
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts
+from meshkit.keeper import program as keeper_program
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent
@@ -43,7 +44,10 @@ def create_consul_spec(context: Context, datacenter: Datacenter, addresses: Mapp
 def create_probe_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
     """Return the desired state of the probe's release."""
     rendered = datacenter_values.probe_values(
-        context.federation.with_chart_of(datacenter), datacenter, probe_agent.get_archive_name()
+        context.federation.with_chart_of(datacenter),
+        datacenter,
+        probe_agent.get_archive_name(),
+        keeper_program.get_archive_name(),
     )
     return ReleaseSpec(PROBE_RELEASE, charts.get_probe_chart(), rendered)
 
@@ -146,8 +150,12 @@ def create_condition(context: Context, datacenter: Datacenter, rendered: Sequenc
 
 def _is_compared(manifest: Manifest) -> bool:
     """Return whether an object is a ConfigMap or a workload. Ignore hooks, which don't remain in the cluster."""
-    hook = HOOK in (manifest["metadata"].get("annotations") or {})
-    return manifest["kind"] in ("ConfigMap", "StatefulSet", "Deployment") and not hook
+    return manifest["kind"] in ("ConfigMap", "StatefulSet", "Deployment") and not is_hook(manifest)
+
+
+def is_hook(manifest: Manifest) -> bool:
+    """Return whether a rendered object is one of Helm's hooks."""
+    return HOOK in (manifest["metadata"].get("annotations") or {})
 
 
 def _find_differences(kube: Kube, namespace: str, wanted: Sequence[Manifest]) -> Iterator[str]:

@@ -21,6 +21,11 @@ from meshkit.federation.runner import STEPS
 from meshkit.federation.shared_state import read_secrets
 from meshkit.model.federation import Datacenter
 
+KEPT_CERTIFICATES = (
+    "copies of the removed clusters' certificates stay valid for up to five years and four months. "
+    "To revoke them, run: meshkit rotate ca mesh-ca"
+)
+
 
 @dataclass(frozen=True)
 class RemovalPlan:
@@ -102,6 +107,7 @@ def remove_from_federation(
         raise
     for name in plan.names:
         state.forget_datacenter(name)
+    context.observe(Note(KEPT_CERTIFICATES))
 
 
 def _replace_secrets(context: Context) -> None:

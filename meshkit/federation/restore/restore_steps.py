@@ -12,10 +12,10 @@ from functools import partial
 
 from meshkit.backends.base.kube import Ref
 from meshkit.config import helm_values
-from meshkit.consul.names import GATEWAY, PROBE, SERVERS
+from meshkit.consul.names import GATEWAY, PROBE, SERVER_CERT, SERVERS
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
-from meshkit.federation import components, manifests
+from meshkit.federation import components, future_certificates, manifests
 from meshkit.federation.backup.archive import Backup
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.charts.parts import RestoreActions
@@ -24,10 +24,11 @@ from meshkit.federation.install import releases, workloads
 from meshkit.federation.rotation.tokens import delete_tokens
 from meshkit.federation.runner import STEPS
 from meshkit.federation.shared_state import read_secrets
-from meshkit.federation.steps import datacenters, settings
+from meshkit.federation.steps import certificates, datacenters, settings, trust
 from meshkit.fleet.steps import Step
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter, Federation
+from meshkit.pki.series import Series
 
 TASK = "restore"
 BEFORE = frozenset({"certificates", "preflight", "trust", "gateways"})
@@ -49,7 +50,11 @@ def create_steps(federation: Federation, name: str, backup: Backup) -> tuple[Ste
         *checks,
         *(step for step in STEPS if step.name in BEFORE),
         Step(
-            "servers", f"installed Consul in {name}", lambda _: (servers,), partial(_install, datacenter), expected_s=15
+            "servers",
+            f"installed Consul in {name}",
+            lambda _: (servers,),
+            partial(_install, datacenter, backup),
+            expected_s=15,
         ),
         Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, expected_s=5),
         *(step for step in STEPS if step.name == datacenters.TASK),
@@ -79,7 +84,19 @@ def _require_closed_gateway(context: Context) -> tuple[Change, ...]:
     return ()
 
 
-def _install(datacenter: Datacenter, context: Context) -> None:
+def use_certificates(context: Context, backup: Backup) -> None:
+    """Take server certificates from a backup if those of this machine are outdated, and it can't issue new ones."""
+    if context.state.has_ca_key():
+        return
+    now = certificates.read_time(context)
+    for dc in context.federation.datacenters:
+        if context.kube[dc.name].get(Ref("Secret", SERVER_CERT, dc.namespace)) is None:
+            trust.use_future_certificate(context, dc, now, backup.future.get(dc.name, Series()))
+
+
+def _install(datacenter: Datacenter, backup: Backup, context: Context) -> None:
+    now = certificates.read_time(context)
+    context.each(lambda dc: future_certificates.restore(context, dc, backup.future.get(dc.name, Series()), now))
     wanted = _create_spec(context, datacenter)
     if not _needs_closed_gateway(context.federation, datacenter):
         releases.install(context, TASK, datacenter, wanted)

@@ -14,7 +14,7 @@ from meshkit.backends.base.kube import Ref
 from meshkit.consul import names
 from meshkit.deploy.rollout import roll_out
 from meshkit.errors import MeshkitError
-from meshkit.federation import manifests, server_names, server_reload
+from meshkit.federation import future_certificates, manifests, server_names, server_reload
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
@@ -63,12 +63,14 @@ def read_time(context: Context) -> datetime:
 
 
 def replace_certificate(context: Context, datacenter: Datacenter, now: datetime) -> None:
-    """Issue a server certificate, and write it to the cluster's Secret.
+    """Issue a server certificate and its successors, and write them to the cluster's Secrets.
 
     Running servers don't use the certificate yet. Raise MeshkitError if pods would not trust the certificate.
     """
     get_chart(context.federation).application_pods.require_new_ca(context, [datacenter])
     server = issue(context, datacenter, now)
+    # Replace these first, so that the keeper can't install a leaked key after an interrupted run.
+    future_certificates.replace(context, datacenter, now)
     context.kube[datacenter.name].apply(manifests.create_server_secret(datacenter, server))
 
 

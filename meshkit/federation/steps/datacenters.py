@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping, Sequence
-from itertools import permutations
+from itertools import chain, permutations
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Ref
@@ -19,7 +19,7 @@ from meshkit.events import Progress
 from meshkit.federation import components
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
-from meshkit.federation.install import gateway_replacement, gateway_rollout, releases, workloads
+from meshkit.federation.install import deleted_objects, gateway_replacement, gateway_rollout, releases, workloads
 from meshkit.federation.steps import settings, verify
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -28,13 +28,18 @@ TASK = "datacenters"
 
 
 def plan(context: Context) -> tuple[Change, ...]:
-    """Return the releases that are not up to date."""
+    """Return the releases that are not up to date, and the objects that were deleted from the others."""
     datacenters = context.federation.datacenters
     addresses = releases.get_gateway_addresses(context)
     if addresses is None:
         if context.federation.gitops:
             return tuple(Change("await", f"{CONSUL_RELEASE}, by GitOps", dc.name) for dc in datacenters)
         return tuple(Change("create", f"Helm release {CONSUL_RELEASE}", dc.name) for dc in datacenters)
+    deleted = context.each(lambda dc: deleted_objects.find_changes(context, dc, addresses))
+    return (*_find_outdated(context, addresses), *chain.from_iterable(deleted.values()))
+
+
+def _find_outdated(context: Context, addresses: Mapping[str, str]) -> tuple[Change, ...]:
     found = context.each(
         lambda dc: releases.find_change(context, dc, releases.create_consul_spec(context, dc, addresses))
     )
@@ -54,6 +59,7 @@ def act(context: Context) -> None:
     chart = get_chart(context.federation)
     if chart.tokens.replicates_at_once and not context.federation.gitops:
         _require_data(context)
+    context.each(lambda dc: deleted_objects.recreate(context, dc, addresses))
     working = () if context.federation.gitops else _find_working(context)
     if working:
         _update_in_turn(context, working, addresses)
@@ -142,7 +148,7 @@ def _update_in_turn(context: Context, working: Sequence[Datacenter], addresses: 
     Always verify a canary if the primary works, because an earlier run may have stopped there. Without all mesh probes,
     which a later step installs, nothing can be verified.
     """
-    outdated = {change.datacenter for change in plan(context)}
+    outdated = {change.datacenter for change in _find_outdated(context, addresses)}
     has_canary = any(dc.name == context.canary for dc in working)
     chosen = [dc for dc in working if dc.name in {*outdated, context.canary}] if outdated else []
     if not chosen:

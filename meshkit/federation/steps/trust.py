@@ -6,25 +6,26 @@ not write the CA's key to the clusters.
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
+from itertools import chain
 
 from meshkit import kubernetes
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import names
 from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.federation import manifests, server_names, shared_state
+from meshkit.federation import future_certificates, manifests, server_names, shared_state
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.steps import certificates
 from meshkit.fleet.concurrent_calls import write_each
-from meshkit.kubernetes import MANAGED_SELECTOR
+from meshkit.kubernetes import MANAGED_SELECTOR, secret_text
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect, profiles
+from meshkit.pki.series import Series
 
 
 def plan(context: Context) -> tuple[Change, ...]:
@@ -41,7 +42,8 @@ def plan(context: Context) -> tuple[Change, ...]:
     found = context.each(lambda dc: tuple(find_changes(context, dc, now)))
     if any(_find_certificate_faults(context, dc, now) for dc in federation.datacenters):
         state.require_ca_key()
-    return saved + tuple(change for changes in found.values() for change in changes)
+    future = context.each(lambda dc: future_certificates.find_change(context, dc, now))
+    return (*saved, *chain.from_iterable(found.values()), *filter(None, future.values()))
 
 
 def act(context: Context) -> None:
@@ -49,7 +51,8 @@ def act(context: Context) -> None:
     context.acquire_lease()
     create_credentials(context)
     shared_state.publish(context)
-    context.each(lambda dc: _apply(context, dc))
+    now = certificates.read_time(context)
+    context.each(lambda dc: _apply(context, dc, now))
 
 
 def create_credentials(context: Context) -> None:
@@ -76,7 +79,9 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
     # API servers omit the kind of listed objects.
     secrets = {secret["metadata"]["name"]: {"apiVersion": "v1", "kind": "Secret"} | secret for secret in listed}
     server = secrets.get(names.SERVER_CERT) or kube.get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
-    _use_certificate(context, datacenter, now, server)
+    _use_certificate(context, datacenter, now, pem=secret_text(server, "tls.crt"), key=secret_text(server, "tls.key"))
+    if server is None:
+        use_future_certificate(context, datacenter, now, future_certificates.read(kube, datacenter))
     faults = _find_certificate_faults(context, datacenter, now)
     if faults:
         is_issued = context.state.server_certificate(datacenter.name) is not None
@@ -90,7 +95,7 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
             yield Change("update" if found else "create", what, datacenter.name)
 
 
-def _apply(context: Context, datacenter: Datacenter) -> None:
+def _apply(context: Context, datacenter: Datacenter, now: datetime) -> None:
     shared_state.require_readable(context, datacenter)
     secrets = []
     for manifest in create_manifests(context, datacenter):
@@ -99,6 +104,8 @@ def _apply(context: Context, datacenter: Datacenter) -> None:
         else:
             _apply_object(context, datacenter, manifest)
     write_each(partial(_apply_object, context, datacenter), secrets)
+    if future_certificates.find_change(context, datacenter, now):
+        future_certificates.replace(context, datacenter, now)
 
 
 def _apply_object(context: Context, datacenter: Datacenter, manifest: Manifest) -> None:
@@ -128,14 +135,17 @@ def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manif
     yield from chart.values.create_objects(datacenter, kube.get)
 
 
-def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, secret: Manifest | None) -> None:
-    """Use the server certificate in the cluster's Secret if another machine renewed it."""
-    certificate = context.state.ca_certificate()
+def use_future_certificate(context: Context, datacenter: Datacenter, now: datetime, series: Series) -> None:
+    """Use the current certificate of a series if this machine's is outdated. This needs no CA key."""
+    if _find_certificate_faults(context, datacenter, now) and (current := series.find_current(now)):
+        pem, key = current
+        _use_certificate(context, datacenter, now, pem=pem, key=key.reveal())
+
+
+def _use_certificate(context: Context, datacenter: Datacenter, now: datetime, *, pem: str, key: str) -> None:
+    """Use a server certificate if it is valid and newer, because the keeper or another machine renewed it."""
+    certificate = context.state.ca_certificate() or ""
     ours = context.state.server_certificate(datacenter.name)
-    if secret is None or certificate is None:
-        return
-    pem = base64.b64decode(secret["data"].get("tls.crt", "")).decode()
-    key = base64.b64decode(secret["data"].get("tls.key", "")).decode()
     sans = server_names.create_sans(profiles.load("server"), datacenter)
     if not inspect.is_pair(pem, key) or any(inspect.find_faults(pem, sans, certificate, now)):
         return

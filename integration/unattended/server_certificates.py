@@ -1,0 +1,57 @@
+"""Give a lab federation's servers short certificates, so that years pass in minutes."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+from federation.mesh import NAME, SETTLED_S, Mesh
+
+from meshkit.events import ignore
+from meshkit.federation import connections, server_reload
+from meshkit.federation.context import Context
+from meshkit.federation.state.state_directory import State
+from meshkit.federation.steps import certificates
+from meshkit.pki import inspect, profiles
+from meshkit.pki.series import OVERLAP
+
+
+@contextmanager
+def connect(mesh: Mesh) -> Iterator[Context]:
+    """Open the federation in this process."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("KUBECONFIG", str(mesh.lab.kubeconfig))
+        patch.setenv("MESHKIT_STATE_DIR", str(mesh.lab.state))
+        state = State(NAME)
+        identity = state.identity()
+        assert identity
+        with connections.connect(identity.federation, state, ignore, SETTLED_S) as context:
+            yield context
+
+
+def shorten(mesh: Mesh, *, lifetime_s: float, duration_s: float) -> None:
+    """Rotate to certificates with this lifetime, which the keepers renew after each third of it for the duration.
+
+    The kubelet needs up to 90 s to update a file, so use at least 240 s. ``federate`` issues ordinary ones again.
+    """
+    short = replace(
+        profiles.load("server"),
+        validity=timedelta(seconds=lifetime_s),
+        skew=timedelta(seconds=2),
+        future=math.ceil(duration_s / lifetime_s * OVERLAP) + 1,
+    )
+    with connect(mesh) as context, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(profiles, "load", lambda _: short)
+        for datacenter in context.federation.datacenters:
+            certificates.replace_certificate(context, datacenter, certificates.read_time(context))
+            server_reload.reload_servers(context, "test", datacenter)
+
+
+def read_served(mesh: Mesh, datacenter: str) -> inspect.CertificateInfo:
+    """Return the certificate that a datacenter's first server presents. Raise MeshkitError if it is unreachable."""
+    with connect(mesh) as context:
+        return inspect.inspect(context.server(datacenter, "consul-server-0").certificate())

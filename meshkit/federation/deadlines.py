@@ -1,0 +1,98 @@
+"""Find the day on which a federation needs a person, because a certificate expires that nothing renews."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+
+from meshkit.backends.base.consul import Consul
+from meshkit.backends.base.kube import Kube, Ref
+from meshkit.consul import names
+from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.events import Note
+from meshkit.federation import future_certificates
+from meshkit.federation.context import Context
+from meshkit.fleet.concurrent_calls import Call, call_each
+from meshkit.fleet.pods import PodError
+from meshkit.kubernetes import get_value, kubectl, secret_text
+from meshkit.model.federation import Datacenter
+from meshkit.model.renewal import Deadline, RenewalState, find_first
+from meshkit.pki import inspect
+
+KEEPER_START_S = 30.0
+"""Seconds that ``federate`` waits for a keeper at its end. The mesh works without it, also without its image."""
+
+
+def read_renewal(kube: Kube, datacenter: Datacenter, now: datetime) -> RenewalState:
+    """Return when a datacenter's last usable server certificate ends. ``now`` is the cluster's time."""
+
+    def read_certificate(name: str) -> str:
+        return secret_text(kube.get(Ref("Secret", name, datacenter.namespace)), "tls.crt")
+
+    reads: list[Call] = [
+        lambda: read_certificate(names.CA),
+        lambda: read_certificate(names.SERVER_CERT),
+        lambda: future_certificates.read(kube, datacenter),
+        lambda: _find_keeper_problem(kube, datacenter),
+    ]
+    ca, server, series, problem = call_each(lambda read: read(), reads)
+    if not ca or not server:
+        return RenewalState(keeper_problem=problem)
+    end = inspect.inspect(server).not_after
+    future_end = series.find_end(ca, now)
+    if future_end and datacenter.has_keeper and not problem:
+        end = max(end, future_end)
+    if any(end == each.not_after for each in inspect.inspect_all(ca)):
+        deadline = Deadline(end, "the CA", "meshkit rotate ca")
+    else:
+        deadline = Deadline(end, f"the last server certificate of {datacenter.name}", "meshkit rotate certificates")
+    return RenewalState(deadline, problem, lacks_certificates=datacenter.has_keeper and future_end is None)
+
+
+def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
+    """Return the end of the root CA of proxies and sidecars, or None if Consul has none yet."""
+    for root in consul.ca_roots().get("Roots") or ():
+        if root["Active"]:
+            return Deadline(inspect.inspect(root["RootCert"]).not_after, "the mesh CA", "meshkit rotate mesh-ca")
+    return None
+
+
+def find_deadline(context: Context) -> Deadline | None:
+    """Return the deadline of a federation that was just updated, with a note about each obstacle to renewals."""
+    try:
+        found = context.each(lambda dc: _find_datacenter_deadline(context, dc))
+        return find_first(*found.values(), read_mesh_ca_deadline(context.consul(context.federation.primary.name)))
+    except MeshkitError as error:
+        context.observe(Note(f"can't read when the certificates expire: {error.text}", error.scope))
+        return None
+
+
+def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadline | None:
+    kube = context.kube[datacenter.name]
+    with suppress(DeadlineError, PodError):
+        context.wait(
+            "keeper",
+            datacenter.name,
+            lambda: _find_keeper_problem(kube, datacenter),
+            timeout_s=min(KEEPER_START_S, context.timeout_s),
+            pods={datacenter.name: f"app={names.KEEPER}"},
+        )
+    state = read_renewal(kube, datacenter, kube.clock())
+    if state.keeper_problem:
+        command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{names.KEEPER}"
+        text = f"{state.keeper_problem}, so nothing renews the server certificate. To find the cause, run: {command}"
+        context.observe(Note(text, datacenter.name))
+    if state.lacks_certificates:
+        text = "to issue future server certificates, run this with the CA key and its passphrase: meshkit federate"
+        context.observe(Note(text, datacenter.name))
+    return state.deadline
+
+
+def _find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
+    """Return why the keeper renews no certificates, unless the user has turned it off."""
+    if not datacenter.has_keeper:
+        return ""
+    keeper = kube.get(Ref("Deployment", names.KEEPER, datacenter.namespace))
+    if keeper is None:
+        return "the keeper is not installed"
+    return "" if get_value(keeper, "status.readyReplicas") else "the keeper is not ready"

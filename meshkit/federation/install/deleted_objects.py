@@ -1,0 +1,54 @@
+"""Re-create objects that were deleted from the releases of meshkit's own charts. Helm reports these as deployed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from meshkit.backends.base.kube import Ref
+from meshkit.backends.kube_paths import KINDS
+from meshkit.deploy import helm_releases
+from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.federation.context import Context
+from meshkit.federation.install import releases
+from meshkit.fleet.concurrent_calls import call_each
+from meshkit.model.changes import Change
+from meshkit.model.federation import Datacenter
+
+
+def find_changes(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
+    """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
+    return [
+        Change("create", str(ref), datacenter.name, f"deleted from Helm release {release.name}")
+        for release in _list_releases(context, datacenter, addresses)
+        for ref in _find_missing(context, datacenter, release)
+    ]
+
+
+def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
+    """Upgrade each release that lacks an object to its current values."""
+    for release in _list_releases(context, datacenter, addresses):
+        if _find_missing(context, datacenter, release):
+            helm = context.helm(datacenter.name)
+            helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
+
+
+def _list_releases(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> Iterator[ReleaseSpec]:
+    """Yield the releases whose objects neither GitOps nor a due upgrade re-creates."""
+    if context.federation.gitops:
+        return
+    consul = releases.create_consul_spec(context, datacenter, addresses)
+    for release in (consul, releases.create_probe_spec(context, datacenter)):
+        is_own = release.chart.parent == helm_releases.get_charts_directory()
+        if is_own and helm_releases.find_change(context, datacenter, release) is None:
+            yield release
+
+
+def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
+    rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
+    refs = [
+        Ref(each["kind"], each["metadata"]["name"], datacenter.namespace)
+        for each in rendered
+        if each["kind"] in KINDS and not releases.is_hook(each)
+    ]
+    found = call_each(context.kube[datacenter.name].get, refs)
+    return [ref for ref, item in zip(refs, found, strict=True) if item is None]
