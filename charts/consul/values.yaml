@@ -40,6 +40,8 @@ global:
     primaryDatacenter: ""
     # host:port of the primary's mesh gateway, only in secondaries.
     primaryGateways: []
+    # Also try to reach the primary through meshkit's keeper, which has the primary's current address (here only).
+    primaryRelay: false
     # For compatibility with the official chart. Has no effect.
     k8sAuthMethodHost: ""
   # Metrics for Prometheus, on port 20200 of each pod at /metrics. A change restarts the gateways or the servers.
@@ -116,6 +118,8 @@ meshGateway:
     source: Static
     static: ""
     port: 443
+    # Let meshkit's keeper replace "static" with the current address of the Service meshkit-mesh-gateway (here only).
+    followService: false
   # Time for each of five attempts to connect. It must be longer than the round trip to all other clusters (here only).
   connectTimeoutMs: 1000
   # The gateway's token (here only).

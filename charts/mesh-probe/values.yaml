@@ -56,6 +56,12 @@ keeper:
   archive: ""
   # Name of the primary datacenter.
   primary: ""
+  gateway:
+    # Report if Consul advertises another address than that of the Service meshkit-mesh-gateway.
+    followService: false
+    # Repair the registration of the light chart's gateways with their token. Otherwise, only read with the probe's token.
+    registers: false
+    aclToken: {secretName: "", secretKey: token}
   resources:
     requests: {cpu: 5m, memory: 32Mi}
     limits: {memory: 128Mi}

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from meshkit.consul import internal_gateway
-from meshkit.kubernetes import Manifest, load_balancer_address
+from meshkit.kubernetes import Manifest, get_value, load_balancer_address
 from meshkit.model.federation import Datacenter
 from meshkit.platforms.catalog import get_catalog, get_platform
 
@@ -24,6 +24,13 @@ OPTIONS = "meshkit.dev/gateway"
 def address(datacenter: Datacenter, service: Manifest | None) -> str:
     """Return the public address of a datacenter's gateways, or an empty string if the address is unknown."""
     return datacenter.gateway_address or (load_balancer_address(service) if service else "")
+
+
+def is_from_service(datacenter: Datacenter) -> bool:
+    """Return whether the gateways advertise their load balancer's address, and not one from the user."""
+    source = get_value(datacenter.values, "meshGateway.wanAddress.source")
+    static = get_value(datacenter.values, "meshGateway.wanAddress.static")
+    return not datacenter.gateway_address and not static and source in (None, "Static")
 
 
 def get_registered_address(entry: Mapping[str, Any], kind: str = "wan") -> tuple[str, int]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from meshkit.config.helm_values import merge
-from meshkit.consul import images, metrics, placement
+from meshkit.consul import gateway, images, metrics, placement
 from meshkit.consul.names import CA, CONSUL_RELEASE, probe_service
 from meshkit.consul.values import Values, refer_to_token, upstream_ports
 from meshkit.federation.charts.choice import get_chart
@@ -42,10 +42,22 @@ def probe_values(federation: Federation, datacenter: Datacenter, archive: str, k
             for other, port in upstream_ports(federation, datacenter).items()
         ],
         "agent": {"archive": archive, "federation": federation.name},
-        "keeper": {"archive": keeper_archive, "primary": federation.primary.name},
+        "keeper": {
+            "archive": keeper_archive,
+            "primary": federation.primary.name,
+            "gateway": _create_gateway_values(federation, datacenter),
+        },
         **metrics.create_probe_values(datacenter, server_token=get_chart(federation).metrics_token),
     }
     return merge(values, datacenter.probe)
+
+
+def _create_gateway_values(federation: Federation, datacenter: Datacenter) -> Values:
+    """Return the keeper's values for the mesh gateway's address."""
+    values: Values = {"followService": gateway.is_from_service(datacenter)}
+    if get_chart(federation).gateways.can_move:
+        values |= {"registers": True, "aclToken": refer_to_token("mesh-gateway")}
+    return values
 
 
 def schedule_values(federation: Federation, datacenter: Datacenter, archive: str) -> Values:

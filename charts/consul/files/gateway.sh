@@ -12,6 +12,17 @@ work=/envoy
 { printf 'X-Consul-Token: '; cat "$CONSUL_HTTP_TOKEN_FILE"; } > "$work/header"
 sed "s/@LAN_ADDRESS@/$LAN_ADDRESS/g" /config/registration.json > "$work/registration.json"
 
+# meshkit's keeper writes "OLD NEW" while the load balancer has another address than the one in the Helm values.
+if [ -s /addresses/moved ] && read -r old new < /addresses/moved && [ "$old" = "${WAN_ADDRESS%:*}" ]; then
+  case $new in
+    '' | *[!A-Za-z0-9.-]*) echo "ignoring an invalid address in ConfigMap mesh-gateway-addresses" ;;
+    *)
+      sed -i "s/\"$old\"/\"$new\"/" "$work/registration.json"
+      WAN_ADDRESS=$new:${WAN_ADDRESS##*:}
+      ;;
+  esac
+fi
+
 # The connect timeout is short at first, because connections that start while kube-proxy updates its rules never succeed.
 # But it includes DNS and TLS, which can be slow. So raise it after curl has timed out (exit code 28) 8 times in a row.
 connect_s=0.4

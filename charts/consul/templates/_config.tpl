@@ -52,7 +52,8 @@ replace a server that restarts. auto_reload_config loads the certificates that t
 {{- $defaults := dict "kind" "proxy-defaults" "name" "global" "mesh_gateway" (dict "mode" "local") -}}
 {{- $_ := set $config "config_entries" (dict "bootstrap" (list $defaults)) -}}
 {{- else -}}
-{{- $_ := set $config "primary_gateways" $g.federation.primaryGateways -}}
+{{- $relay := ternary (list (printf "%s-primary-relay.%s.svc:8443" $g.name .Release.Namespace)) list $g.federation.primaryRelay -}}
+{{- $_ := set $config "primary_gateways" (concat $g.federation.primaryGateways $relay | default list) -}}
 {{- $_ := set $config "primary_gateways_interval" "1s" -}}
 {{- end -}}
 {{- mergeOverwrite $config (include "consul.extraConfig" . | fromJson) | toPrettyJson -}}

@@ -34,6 +34,9 @@ data:
     {{- $registration | nindent 4 }}
   spare.json: {{ dict "Node" $name "Address" "@LAN_ADDRESS@" "Service" $spare | toJson | squote }}
   spare-entries: "{{ $spareEntries }}"
+  # For meshkit's keeper, which also reads the keys above.
+  follow-service: "{{ $gateway.wanAddress.followService }}"
+  primary-gateways: {{ join " " .Values.global.federation.primaryGateways | quote }}
   gateway.sh: |
     {{- $script | nindent 4 }}
   drain.sh: |
@@ -97,6 +100,9 @@ spec:
             limits: {memory: 256Mi}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            {{- if $gateway.wanAddress.followService }}
+            - {name: addresses, mountPath: /addresses, readOnly: true}
+            {{- end }}
             - {name: envoy, mountPath: /envoy}
             - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
             - {name: token, mountPath: /secrets/token, readOnly: true}
@@ -152,6 +158,10 @@ spec:
       volumes:
         - name: config
           configMap: {name: {{ $name }}}
+        {{- if $gateway.wanAddress.followService }}
+        - name: addresses
+          configMap: {name: mesh-gateway-addresses, optional: true}
+        {{- end }}
         - name: envoy
           emptyDir: {medium: Memory, sizeLimit: 4Mi}
         - name: tmp

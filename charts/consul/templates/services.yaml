@@ -33,6 +33,23 @@ spec:
     - {name: https, port: 8501, targetPort: 8501}
     - {name: grpc-tls, port: 8503, targetPort: 8503}
     - {name: serfwan-udp, port: 8302, targetPort: 8302, protocol: UDP}
+{{- if .Values.global.federation.primaryRelay }}
+---
+# The keeper is from the chart mesh-probe. Until it runs, this Service refuses connections, which is faster than a failing
+# DNS query.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-primary-relay
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "consul.labels" (dict "root" . "component" "primary-relay") | nindent 4 }}
+spec:
+  selector: {app: mesh-keeper}
+  # The keeper's readiness is about certificates.
+  publishNotReadyAddresses: true
+  ports:
+    - {name: relay, port: 8443, targetPort: 8443}
+{{- end }}
 {{- if .Values.dns.enabled }}{{/* in the official chart, "-" means the default */}}
 ---
 apiVersion: v1

@@ -26,7 +26,7 @@ linkerd.io/inject: disabled
 
 {{- define "nodes.config" -}}
 {{- dict "cluster" .Values.source "namespace" .Release.Namespace "by" .Values.nodes.by "probes" .Values.nodes.probes
-  "selector" (printf "app=mesh-probe-node,release=%s" .Release.Name) | toJson }}
+  "mesh" .Values.mesh "selector" (printf "app=mesh-probe-node,release=%s" .Release.Name) | toJson }}
 {{- end }}
 
 {{- define "nodes.pod" -}}

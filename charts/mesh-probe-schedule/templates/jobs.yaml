@@ -39,6 +39,12 @@ rules:
       - mesh-probe-results-job-{{ .name }}
       {{- end }}
     verbs: [get, update]
+  {{- if .Values.mesh }}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [mesh-gateway-addresses]
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

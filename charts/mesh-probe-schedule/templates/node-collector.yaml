@@ -32,6 +32,12 @@ rules:
   - apiGroups: [""]
     resources: [{{ $resource }}]
     verbs: [list]
+  {{- if and $.Values.mesh (not $isGlobal) }}
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [mesh-gateway-addresses]
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding

@@ -2,6 +2,10 @@
 {{- $port := include "probe.agentPort" . }}
 {{- $monitor := .Values.monitoring.serviceMonitor }}
 {{- $settings := dict "datacenter" .Values.datacenter "primary" .Values.keeper.primary "namespace" .Release.Namespace }}
+{{- $gateway := .Values.keeper.gateway }}
+{{- $gatewayToken := ternary $gateway.aclToken .Values.aclToken $gateway.registers }}
+{{- $_ := set $settings "registers_gateway" $gateway.registers }}
+{{- $_ := set $settings "follows_service" $gateway.followService }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "keeper.metadata" . | nindent 2 }}
@@ -87,6 +91,7 @@ spec:
           volumeMounts:
             - {name: keeper, mountPath: /keeper, readOnly: true}
             - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
+            - {name: gateway-token, mountPath: /secrets/gateway, readOnly: true}
             - {name: api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       volumes:
@@ -97,6 +102,13 @@ spec:
             secretName: {{ .Values.caCert.secretName }}
             defaultMode: 0440
             items: [{key: {{ .Values.caCert.secretKey }}, path: ca.crt}]
+        - name: gateway-token
+          secret:
+            secretName: {{ $gatewayToken.secretName }}
+            # The renewal of certificates needs no token.
+            optional: true
+            defaultMode: 0440
+            items: [{key: {{ $gatewayToken.secretKey }}, path: value}]
         - name: api
           projected:
             defaultMode: 0440

@@ -58,11 +58,14 @@ def _at(world: World, datacenter: str, **place: Any) -> Iterator[None]:
         known = (wan["Address"], wan["Port"])
         world.wait_for(lambda: world.known_gateways(other, datacenter) == {known}, "a federation state")
 
-    write(right | place)
-    try:
-        yield
-    finally:
-        write(right)
+    # The keeper would repair the registration. It keeps running, but its requests to Consul fail.
+    (keeper,) = world.pods(datacenter, "app=mesh-keeper")
+    with world.dropped(keeper["status"]["podIP"], "OUTPUT", "-p", "tcp", "--dport", "8501"):
+        write(right | place)
+        try:
+            yield
+        finally:
+            write(right)
 
 
 @contextmanager

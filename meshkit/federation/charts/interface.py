@@ -45,6 +45,8 @@ class Gateways:
     """Whether a gateway that ends lets its connections finish."""
     are_ready_late: bool
     """Whether new gateways work some time before Kubernetes marks them as ready."""
+    can_move: bool
+    """Whether the keeper can register a new address, with the token ``mesh-gateway``."""
     registration: parts.GatewayRegistration
 
 

@@ -6,11 +6,13 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from copy import deepcopy
 
+from meshkit.backends.base.kube import Ref
 from meshkit.consul.intention_owners import SCHEDULE, Owner
 from meshkit.consul.names import SERVER_API
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
+from meshkit.events import Note
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.datacenter_values import schedule_values
@@ -18,10 +20,15 @@ from meshkit.federation.probe_targets import targets
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
+from meshkit.probes.agent.gateway_targets import is_for_gateway
 from meshkit.probes.control import probe_agent, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
+from meshkit.probes.probe import parse_probe
 from meshkit.probes.probe_spec import ProbeSpec
+
+FOLLOWS_GATEWAYS = "meshkit.dev/follows-gateways"
+"""The annotation of a schedule whose CronJobs and node collector read the gateways' current addresses."""
 
 
 def list_unused(context: Context, wanted: Sequence[ProbeSpec]) -> list[Deletion]:
@@ -79,6 +86,32 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
         ):  # an older program can't read the configuration that this chart writes
             found["archive"] = probe_agent.ensure_archive(context, dc)
         helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, found))
+
+
+def has_fixed_addresses(context: Context, dc: Datacenter) -> bool:
+    """Return whether CronJobs or nodes probe gateways with an earlier version's program, which keeps old addresses."""
+    found = context.kube[dc.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace))
+    if found is None or FOLLOWS_GATEWAYS in (found["metadata"].get("annotations") or {}):
+        return False
+    helm = context.helm(dc.name)
+    if helm.release(SCHEDULE_RELEASE, dc.namespace) is None:
+        return False
+    values = helm.values(SCHEDULE_RELEASE, dc.namespace)
+    parts = (values.get("nodes") or {}, *values.get("jobs", ()))
+    return any(is_for_gateway(parse_probe(probe)) for part in parts for probe in part.get("probes", ()))
+
+
+def follow_gateways(context: Context, task: str, dc: Datacenter) -> None:
+    """Give a schedule with fixed addresses this version's program. Its probes and results stay."""
+    if not has_fixed_addresses(context, dc):
+        return
+    values = dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace))
+    if values.get("nodes") and not all(map(context.kube[dc.name].can, node_schedules.PERMISSIONS)):
+        text = "scheduled probes keep the gateways' addresses until a cluster administrator runs: meshkit federate"
+        context.observe(Note(text, dc.name))
+        return
+    values["archive"] = probe_agent.ensure_archive(context, dc)
+    helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, values))
 
 
 def remove_schedule(context: Context) -> bool:

@@ -18,7 +18,14 @@ from meshkit.federation.charts.parts import StaleFindings
 from meshkit.federation.context import Context
 from meshkit.federation.manifests import FEDERATION_CONFIGMAP
 from meshkit.federation.markers import Marker
-from meshkit.federation.preflight import admission, chart_changes, chart_values, cluster_facts, cluster_requirements
+from meshkit.federation.preflight import (
+    admission,
+    chart_changes,
+    chart_values,
+    cluster_facts,
+    cluster_requirements,
+    stable_addresses,
+)
 from meshkit.federation.preflight.cluster_facts import ClusterFacts
 from meshkit.federation.state.state_directory import State, known
 from meshkit.fleet.concurrent_calls import call_together
@@ -76,7 +83,11 @@ def check_clusters(context: Context, *, has_consul: bool) -> tuple[Change, ...]:
             tuple(problems),
             hint="fix these problems, then run the command again",
         )
-    for note in (*cluster_requirements.create_notes(context.federation, seen), *stale.notes):
+    for note in (
+        *cluster_requirements.create_notes(context.federation, seen),
+        *stable_addresses.create_notes(context.federation, seen),
+        *stale.notes,
+    ):
         context.observe(note)
     return tuple(stale.deletions)
 

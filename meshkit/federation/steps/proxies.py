@@ -15,6 +15,7 @@ from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.install import gateway_replacement, programs, releases, timers, workloads
+from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.federation.steps import gateways
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -59,6 +60,7 @@ def act(context: Context) -> None:
         if _is_probe_unregistered(context, dc):
             workloads.restart(context, TASK, dc, probes, f"registration at {context.clock.now().isoformat()}")
         gateways.exclude_unready_pods(context, dc)
+        mesh_schedules.follow_gateways(context, TASK, dc)
         programs.delete_old_archives(context, dc)
 
     try:
@@ -86,6 +88,8 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
         yield Change("await", f"Helm release {CONSUL_RELEASE}", datacenter.name, "helm is still running")
     if gateway_replacement.is_interrupted(context, datacenter):
         yield Change("replace", "mesh gateway pod", datacenter.name, "an earlier replacement was interrupted")
+    if mesh_schedules.has_fixed_addresses(context, datacenter):
+        yield Change("update", "scheduled probes", datacenter.name, "they don't follow the gateways' addresses yet")
     change = releases.find_change(context, datacenter, releases.create_probe_spec(context, datacenter))
     if change:
         yield change

@@ -11,6 +11,7 @@ from http import HTTPStatus
 
 from meshkit.keeper.pod.consul import ConsulClient
 from meshkit.keeper.pod.expiries import MeshCa, ServedCertificates
+from meshkit.keeper.pod.gateway_tasks import create_gateway_tasks
 from meshkit.keeper.pod.renewal import Renewal
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Runner, Task, format_metrics
@@ -27,6 +28,7 @@ def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[Task]:
         Renewal(settings, api),
         ServedCertificates(),
         MeshCa(ConsulClient(settings)),
+        *create_gateway_tasks(settings, api),
     ]
 
 

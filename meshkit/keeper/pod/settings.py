@@ -14,6 +14,9 @@ class Settings:
     datacenter: str
     primary: str
     namespace: str
+    registers_gateway: bool = False
+    follows_service: bool = False
+    """Whether the gateway's public address is that of its load balancer, and not one from the user."""
     port: int = 9100
     consul_url: str = f"https://{names.SERVER_API}:{names.HTTPS_PORT}"
     ca_file: str = "/consul/tls/ca/ca.crt"

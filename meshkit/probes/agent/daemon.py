@@ -9,6 +9,7 @@ from __future__ import annotations
 import platform
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import time
@@ -28,7 +29,7 @@ from meshkit.probes.agent.open_window import OpenWindow
 from meshkit.probes.agent.peer_results import PeerResults
 from meshkit.probes.agent.periodic_tasks import PeriodicTask
 from meshkit.probes.agent.prober import Prober
-from meshkit.probes.agent.schedule import ProbeSchedule, ScheduleSource
+from meshkit.probes.agent.schedule import AddressSource, ProbeSchedule, ScheduleSource
 from meshkit.probes.probe import Series
 from meshkit.probes.summary import Summary
 
@@ -58,6 +59,7 @@ class AgentDaemon:
         self._peer_results = PeerResults(settings.source, settings.peers)
         self._exposures = ExpectedExposures(api, settings.source)
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
+        self._addresses = AddressSource(api, data)
         self._jobs = JobSource(settings.kubernetes, api)
         self._start_probes(self._source.read_copy())
         self.tasks = self._create_tasks()
@@ -94,18 +96,34 @@ class AgentDaemon:
         last.join(LAST_FLUSH_S)
 
     def _start_probes(self, schedule: ProbeSchedule) -> None:
-        identity = self.config.identity.directory if self.config.identity else ""
         self.schedule = schedule
         self.window = OpenWindow(schedule.window_s)
         self.live.set_schedule(schedule)
-        self.prober = Prober(schedule, identity, partial(self._add_results, schedule))
+        self._start_prober()
+
+    def _start_prober(self) -> None:
+        identity = self.config.identity.directory if self.config.identity else ""
+        self._running = replace(self.schedule, probes=self.schedule.list_current(self._addresses.current))
+        self.prober = Prober(self._running, identity, partial(self._add_results, self.schedule))
         self.prober.start()
+
+    def _follow_gateways(self) -> None:
+        """Restart the prober if one of its gateways has another address. The window and the metrics continue."""
+        before = self._addresses.current
+        self._addresses.refresh()
+        current = self._addresses.current
+        if current != before and self.schedule.list_current(current) != self._running.probes:
+            log_event("gateways_moved", addresses=current)
+            self.prober.stop()
+            self._start_prober()
 
     def _read_schedule(self) -> float:
         """Apply the schedule if it has changed. Return the seconds until the next call.
 
         Keep the metrics of series that the new schedule probes in the same way.
         """
+        if self.config.identity:
+            self._follow_gateways()
         new = self._source.read()
         if new is not None and new.digest != self.schedule.digest:
             log_event("schedule", digest=new.digest, probes=len(new.probes), rejected=new.rejected)

@@ -13,10 +13,11 @@ from pathlib import Path
 from time import time
 
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError, UsageError
+from meshkit.pods.inside import gateways
 from meshkit.pods.inside.kubernetes import Object
 from meshkit.pods.inside.log import log_event
 from meshkit.probes import expect
-from meshkit.probes.agent import config, job_versions, mesh_certificate
+from meshkit.probes.agent import config, gateway_targets, job_versions, mesh_certificate
 from meshkit.probes.agent.chunks import create_chunk, create_config_map, read_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.run import Collector
@@ -39,6 +40,7 @@ def run(settings: config.JobConfig, name: str) -> int:
     probes, conditions = _parse_probes(settings)
     api = ConfigMapClient(settings.kubernetes)
     if settings.identity:
+        probes = _follow_gateways(api, probes)
         try:
             mesh_certificate.fetch(settings.identity)
         except MeshkitError as error:  # probes that need the certificate fail with no_identity
@@ -60,6 +62,17 @@ def run(settings: config.JobConfig, name: str) -> int:
         )
     _store(api, settings, f"{settings.kubernetes.results}-job-{name}", windows)
     return 0 if all(verdict.is_met for verdict in verdicts) else 1
+
+
+def _follow_gateways(api: ConfigMapClient, probes: list[Probe]) -> list[Probe]:
+    """Return the probes with the gateways' current addresses. Raise MeshkitError if the API server is unavailable."""
+    if not any(map(gateway_targets.is_for_gateway, probes)):
+        return probes
+    try:
+        addresses = gateways.get_addresses(api.get(gateways.CONFIG_MAP))
+    except NotFoundError:
+        return probes
+    return [gateway_targets.update_address(probe, addresses) for probe in probes]
 
 
 def _run_probes(probes: Sequence[Probe], count: int, identity: Path | None) -> list[Summary]:

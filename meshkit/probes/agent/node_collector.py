@@ -13,15 +13,16 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 from meshkit.errors import MeshkitError
-from meshkit.pods.inside import kubernetes, prometheus
-from meshkit.pods.inside.errors import ProgramError
+from meshkit.pods.inside import gateways, kubernetes, prometheus
+from meshkit.pods.inside.errors import ProgramError, StatusError
 from meshkit.pods.inside.server import create_json_page, create_server, create_text_page
-from meshkit.probes.agent import node_metrics
+from meshkit.probes.agent import gateway_targets, node_metrics
 from meshkit.probes.agent.node_protocol import CONTROL_PORT, METRICS_PORT, create_json_server
 from meshkit.probes.agent.periodic_tasks import PeriodicTask
 from meshkit.probes.nodes import inventory
@@ -62,6 +63,10 @@ class NodeCollector:
         self._names: dict[str, str] = {}
         self._reports: dict[str, tuple[float, list[Summary] | None]] = {}
         """The time and the summaries of each pod's last report. A new pod has the time when it was first listed."""
+
+    def follow_gateways(self, addresses: Mapping[str, gateways.Address]) -> None:
+        """Use these addresses of gateways from the next refresh."""
+        self._templates = [gateway_targets.update_address(template, addresses) for template in self._templates]
 
     def refresh(self) -> float:
         """Read the nodes and the agents' pods. Return the seconds until the next call."""
@@ -132,9 +137,16 @@ def serve(config: Path) -> int:
     """Run a collector until it receives SIGTERM."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     api = kubernetes.ApiClient(kubernetes.find_server())
-    collector = NodeCollector(json.loads(config.read_bytes()), lambda *query: _list_pages(api, *query))
-    collector.refresh()  # the pod is ready only if it may read the nodes
-    PeriodicTask("nodes", collector.refresh, MAX_REPORT_S).start()
+    settings = json.loads(config.read_bytes())
+    collector = NodeCollector(settings, lambda *query: _list_pages(api, *query))
+
+    def refresh() -> float:
+        if settings.get("mesh"):
+            collector.follow_gateways(_read_addresses(api, settings["namespace"]))
+        return collector.refresh()
+
+    refresh()  # the pod is ready only if it may read the nodes
+    PeriodicTask("nodes", refresh, MAX_REPORT_S).start()
     reports = create_json_server("", CONTROL_PORT, {}, collector.receive)
     threading.Thread(target=reports.serve_forever, name="reports", daemon=True).start()
     one_at_a_time = threading.Lock()  # each evaluation of many nodes needs much memory
@@ -147,6 +159,16 @@ def serve(config: Path) -> int:
     server.local_pages = {"/results": lambda _: create_json_page(collector.get_results().as_json())}
     server.serve_forever()
     return 0
+
+
+def _read_addresses(api: kubernetes.ApiClient, namespace: str) -> dict[str, gateways.Address]:
+    try:
+        found = api.request("GET", f"/api/v1/namespaces/{namespace}/configmaps/{gateways.CONFIG_MAP}")
+    except ProgramError as error:
+        if isinstance(error, StatusError) and error.status == HTTPStatus.NOT_FOUND:
+            return {}
+        raise MeshkitError(f"can't read the addresses of the mesh gateways: {error}") from error
+    return gateways.get_addresses(found)
 
 
 def _list_pages(api: kubernetes.ApiClient, path: str, selector: str) -> Iterator[Mapping[str, Any]]:

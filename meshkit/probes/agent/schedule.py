@@ -15,7 +15,9 @@ from typing import Any
 
 from meshkit.errors import MeshkitError, NotFoundError
 from meshkit.files import formats
+from meshkit.pods.inside import gateways
 from meshkit.probes import expect
+from meshkit.probes.agent import gateway_targets
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.probe import Probe, Series, group_expectations, parse_probe
 from meshkit.probes.reasons import format_one_line
@@ -45,6 +47,10 @@ class ProbeSchedule:
     def has_same_probes(self, series: Series, other: ProbeSchedule) -> bool:
         """Return whether both schedules probe a series in the same way."""
         return self.by_series.get(series) == other.by_series.get(series)
+
+    def list_current(self, addresses: Mapping[str, gateways.Address]) -> list[Mapping[str, Any]]:
+        """Return ``probes`` with the gateways' current addresses."""
+        return [gateway_targets.update_address(parse_probe(entry), addresses).as_json() for entry in self.probes]
 
 
 def parse(text: str) -> ProbeSchedule:
@@ -130,3 +136,23 @@ class ScheduleSource:
         partial.write_text(text, encoding="utf-8")
         partial.replace(self._copy)
         return found
+
+
+class AddressSource:
+    """Reads the gateways' addresses. ``current`` outlasts a restart of the agent and a re-created ConfigMap."""
+
+    def __init__(self, api: ConfigMapClient, data: Path) -> None:
+        self._api = api
+        self._copy = data / gateways.KEY
+        try:
+            self.current = gateways.parse_addresses(self._copy.read_text(encoding="utf-8"))
+        except (OSError, ValueError):  # missing or damaged
+            self.current = {}
+
+    def refresh(self) -> None:
+        """Update ``current``. Raise MeshkitError if the API server is unavailable."""
+        found = self.current | gateways.get_addresses(self._api.find(gateways.CONFIG_MAP))
+        if found != self.current:
+            self.current = found
+            self._copy.parent.mkdir(parents=True, exist_ok=True)
+            self._copy.write_text(gateways.format_addresses(found), encoding="utf-8")

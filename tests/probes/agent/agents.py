@@ -105,7 +105,8 @@ class Agent:
     def run_job(self, name: str, probes: list[dict[str, Any]]) -> tuple[int, str]:
         """Run a job that sends each probe three times. Return its exit code and its log."""
         path = self.folder / "job.json"
-        path.write_text(json.dumps({"kubernetes": self.settings["kubernetes"], "probes": probes, "count": 3}))
+        settings = {key: value for key, value in self.settings.items() if key in ("kubernetes", "identity")}
+        path.write_text(json.dumps({**settings, "probes": probes, "count": 3}))
         argv = [sys.executable, *self.program, "job", "--config", str(path), "--name", name]
         done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
         assert done.stdout == ""

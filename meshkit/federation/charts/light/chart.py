@@ -31,6 +31,7 @@ LIGHT = ConsulChart(
         pods_service=names.GATEWAY_PODS,
         can_drain=True,
         are_ready_late=False,
+        can_move=True,
         registration=absent_parts.NoRegistration(),
     ),
     tokens=acl.TokenSet(

@@ -7,7 +7,7 @@ from typing import Any
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.config.helm_values import merge
-from meshkit.consul import images, metrics, placement
+from meshkit.consul import gateway, images, metrics, placement
 from meshkit.consul.values import Values, create_common_values, refer_to_token
 from meshkit.kubernetes import get_value
 from meshkit.model.federation import Datacenter, Federation
@@ -18,8 +18,14 @@ PLACED_PARTS = ("server", "meshGateway")
 def create_values(federation: Federation, datacenter: Datacenter, addresses: Mapping[str, str]) -> Values:
     """Return the values for the Consul release, with the ACL tokens that this chart does not create."""
     own = {
-        "global": {"acls": {"agentToken": refer_to_token("agent"), "dnsToken": refer_to_token("dns")}},
-        "meshGateway": {"aclToken": refer_to_token("mesh-gateway")},
+        "global": {
+            "acls": {"agentToken": refer_to_token("agent"), "dnsToken": refer_to_token("dns")},
+            "federation": {"primaryRelay": not datacenter.primary},
+        },
+        "meshGateway": {
+            "aclToken": refer_to_token("mesh-gateway"),
+            "wanAddress": {"followService": gateway.is_from_service(datacenter)},
+        },
         **_admit_monitoring(datacenter),
     }
     own = merge(own, _create_images(federation, datacenter))

@@ -42,7 +42,8 @@ OFFICIAL = ConsulChart(
     gateways=Gateways(
         pods_service="",
         can_drain=False,
-        are_ready_late=True,  # by at least 10 s
+        are_ready_late=True,
+        can_move=False,  # by at least 10 s
         registration=gateway_registration,
     ),
     # The chart's components get their tokens with service accounts. The primary needs the Secret with the replication

@@ -1,0 +1,100 @@
+"""Spread the new address of a mesh gateway.
+
+Consul copies all addresses through the primary. So if the primary's address changes, no secondary gets it. But the
+primary still reaches the secondaries, so its keeper writes the address into their catalogs. Their keepers then relay
+the servers' connections to that address, and Consul does the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from functools import partial
+
+from meshkit.consul.names import GATEWAY
+from meshkit.keeper.pod.gateway_catalog import GatewayCatalog, Move
+from meshkit.keeper.pod.gateway_objects import GatewayObjects
+from meshkit.keeper.pod.gateway_relay import Relay
+from meshkit.pods.inside import gateways
+from meshkit.pods.inside.errors import ProgramError
+from meshkit.pods.inside.gateways import Address
+from meshkit.pods.inside.log import log_event
+from meshkit.pods.inside.prometheus import MetricFamily
+
+THREADS = 8
+"""Secondaries that the primary calls at the same time. An unreachable one takes 5 s."""
+
+
+@dataclass
+class MoveAnnouncement:
+    """The primary's task that writes its address into each secondary that has another one."""
+
+    catalog: GatewayCatalog
+    name = "gateway-announcement"
+
+    def run(self) -> Iterator[MetricFamily]:
+        """Update all reachable secondaries, and report which of them still have an old address."""
+        primary = self.catalog.datacenter
+        others = self.catalog.read_addresses(primary)
+        current = others.pop(primary, None)
+        if current is None:
+            return
+        with ThreadPoolExecutor(THREADS) as pool:
+            results = dict(zip(others, pool.map(partial(self._announce, current), others), strict=True))
+        yield MetricFamily(
+            "meshkit_gateway_move_pending",
+            "gauge",
+            "Whether a reachable secondary has an old address of the primary's mesh gateway.",
+            [((("dst_cluster", name),), int(is_pending)) for name, is_pending in results.items()],
+        )
+
+    def _announce(self, current: Address, secondary: str) -> bool:
+        """Write or delete the move in a secondary. Return whether the secondary is known to have an old address."""
+        move = None
+        try:
+            known = self.catalog.read_addresses(secondary).get(self.catalog.datacenter, current)
+            move = None if known == current else Move(old=known, new=current)
+            if move != self.catalog.read_move(secondary):
+                self.catalog.write_move(secondary, move)
+                log_event("move_announced" if move else "move_ended", datacenter=secondary, address=str(current))
+        except ProgramError as error:  # the probes' alerts report an unreachable datacenter
+            log_event("secondary_unavailable", datacenter=secondary, error=str(error))
+        return move is not None
+
+
+@dataclass
+class AddressList:
+    """The task that stores all addresses for scheduled probes. Only the light chart's secondaries have a relay."""
+
+    objects: GatewayObjects
+    catalog: GatewayCatalog
+    primary: str
+    relay: Relay | None = None
+    _known: dict[str, Address] = field(default_factory=dict)
+    name = "gateway-addresses"
+
+    def run(self) -> Iterator[MetricFamily]:
+        """Update the addresses. Keep those that Consul lacks, because servers without data need the primary's."""
+        self._known = self._known or gateways.get_addresses(self.objects.find("configmaps", gateways.CONFIG_MAP))
+        try:
+            self._known |= self._read_addresses()
+        finally:
+            self._update_relay()
+            self.objects.store(gateways.KEY, gateways.format_addresses(self._known))
+        yield from ()
+
+    def _read_addresses(self) -> dict[str, Address]:
+        # In the other order, a move that ends between the two requests would bring back the old address.
+        move = self.catalog.read_move(self.catalog.datacenter) if self.relay else None
+        found = self.catalog.read_addresses(self.catalog.datacenter)
+        if move and found.get(self.primary) == move.old:
+            found[self.primary] = move.new
+        return found
+
+    def _update_relay(self) -> None:
+        """Relay only to an address that the servers' configuration lacks, so that they normally need no keeper."""
+        if self.relay:
+            configured = self.objects.read_data(GATEWAY).get("primary-gateways", "").split()
+            current = self._known.get(self.primary)
+            self.relay.target = None if str(current) in configured else current

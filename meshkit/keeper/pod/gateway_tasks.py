@@ -1,0 +1,32 @@
+"""Choose the tasks for the addresses of mesh gateways."""
+
+from __future__ import annotations
+
+from meshkit.keeper.pod.consul import ConsulClient
+from meshkit.keeper.pod.gateway_catalog import GatewayCatalog
+from meshkit.keeper.pod.gateway_moves import AddressList, MoveAnnouncement
+from meshkit.keeper.pod.gateway_objects import GatewayObjects
+from meshkit.keeper.pod.gateway_registration import GatewayRegistration
+from meshkit.keeper.pod.gateway_relay import Relay
+from meshkit.keeper.pod.gateway_status import GatewayStatus
+from meshkit.keeper.pod.settings import Settings
+from meshkit.keeper.pod.tasks import Task
+from meshkit.pods.inside.kubernetes import ApiClient
+
+TOKEN_FILE = "/secrets/gateway/value"  # noqa: S105 - a path
+
+
+def create_gateway_tasks(settings: Settings, api: ApiClient) -> list[Task]:
+    """Return the tasks, and start the relay in a secondary of the light chart."""
+    objects = GatewayObjects(api, settings.namespace)
+    catalog = GatewayCatalog(ConsulClient(settings, TOKEN_FILE), settings.datacenter)
+    tasks: list[Task] = [GatewayStatus(objects, settings)]
+    relay = None
+    if settings.registers_gateway:
+        tasks.append(GatewayRegistration(objects, catalog))
+        if settings.datacenter == settings.primary:
+            tasks.append(MoveAnnouncement(catalog))
+        else:
+            relay = Relay()
+            relay.start()
+    return [*tasks, AddressList(objects, catalog, settings.primary, relay)]
