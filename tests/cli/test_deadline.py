@@ -1,0 +1,135 @@
+"""Test the future server certificates, and the day that commands name."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from cli.test_backup import lose_primary
+from fakes.federation import officially
+from meshkit.backends.base.kube import Ref
+from meshkit.consul import names
+from meshkit.federation import future_certificates, manifests, runner, server_reload
+from meshkit.federation.backup import archive
+from meshkit.kubernetes import secret_text
+from meshkit.pki import inspect
+
+YEAR_S = 365 * 86400
+FUTURE = Ref("Secret", names.FUTURE_CERTS, "consul")
+SERVER = Ref("Secret", names.SERVER_CERT, "consul")
+KEEPER = Ref("Deployment", names.KEEPER, "consul")
+
+
+@pytest.fixture
+def mesh(world, monkeypatch):
+    monkeypatch.setattr(archive, "SCRYPT", archive.SCRYPT | {"n": 2})
+    runner.run(world.context())
+    return world
+
+
+def read_status(meshkit):
+    status = json.loads(meshkit("status", "-o", "json").out)
+    return status["deadline"]["at"][:10], {problem["code"] for problem in status["problems"]}
+
+
+def read_keys(mesh):
+    found = (future_certificates.read(mesh.clusters[dc.name], dc) for dc in mesh.federation.datacenters)
+    return {key for series in found for _, key in series.pairs}
+
+
+def let_years_pass(mesh, years):
+    """Advance the clock, and install the certificates that the keepers would have installed."""
+    mesh.clock.advance(years * YEAR_S)
+    for dc in mesh.federation.datacenters:
+        cluster = mesh.clusters[dc.name]
+        current = future_certificates.read(cluster, dc).find_current(mesh.clock.now())
+        cluster.apply(manifests.create_server_secret(dc, current))
+        server_reload.reload_servers(mesh.context(), "test", dc)
+
+
+def lose_ca_key(mesh):
+    (mesh.state.path / "authority.pem").write_text(mesh.state.ca_certificate())
+
+
+@pytest.mark.parametrize("choose_chart", [replace, officially], ids=["light", "official"])
+def test_federate_and_status_name_a_day_after_five_years(meshkit, world, choose_chart):
+    world.federation = choose_chart(world.federation)
+    runner.run(world.context())
+    line = "expires on 2031-05-02; before that day, run: meshkit rotate certificates\n"
+    assert line in meshkit("federate").out
+    assert line in meshkit("status").out
+    assert len(read_keys(world)) == 2 * 14
+
+
+@pytest.mark.parametrize("deleted", [FUTURE, KEEPER], ids=str)
+def test_stopped_renewal_moves_day_until_federate_repairs_it(meshkit, mesh, deleted):
+    mesh.clusters["eks"].remove(deleted)
+    assert read_status(meshkit) == ("2027-01-01", {"renewal_stopped"})
+    assert meshkit("federate").code == 0
+    assert read_status(meshkit) == ("2031-05-02", set())
+
+
+def test_unreachable_cluster_leaves_day_unknown(meshkit, mesh):
+    mesh.clusters["eks"].faults.unreachable = True
+    assert json.loads(meshkit("status", "-o", "json").out)["deadline"] is None
+
+
+def test_federate_without_ca_key_works_and_names_earlier_day(meshkit, mesh):
+    mesh.clusters["eks"].remove(FUTURE)
+    lose_ca_key(mesh)
+    result = meshkit("federate")
+    assert result.code == 0
+    assert "run this with the CA key" in result.err
+    assert "certificate of eks expires on 2027-01-01" in result.out
+
+
+@pytest.mark.parametrize("secret", ["certificates", "ca"])
+def test_rotation_replaces_all_future_keys(meshkit, mesh, secret):
+    before = read_keys(mesh)
+    assert meshkit("rotate", secret).code == 0
+    assert not before & read_keys(mesh)
+    assert read_status(meshkit) == ("2031-05-02", set())
+
+
+@pytest.mark.parametrize(("years", "day"), [(0.9, "2031-05-02"), (2, "2033-05-01")])
+def test_federate_keeps_renewed_certificate_and_extends_series_yearly(meshkit, mesh, years, day):
+    let_years_pass(mesh, years)
+    renewed = mesh.clusters["eks"].get(SERVER)["data"]
+    assert read_status(meshkit) == ("2031-05-02", set())
+    assert f"expires on {day}" in meshkit("federate").out
+    assert mesh.clusters["eks"].get(SERVER)["data"] == renewed
+
+
+def test_cas_limit_the_day(meshkit, mesh):
+    mesh.clock.advance(9.8 * YEAR_S)
+    assert "CA expires on 2035-12-30" in meshkit("federate").out
+    assert "deadline_near" in read_status(meshkit)[1]
+    assert meshkit("rotate", "ca").code == 0
+    assert "the mesh CA expires on 2035-12-30; before that day, run: meshkit rotate mesh-ca" in meshkit("status").out
+
+
+def test_keeper_that_is_off_leaves_no_keys(meshkit, mesh):
+    datacenters = (replace(dc, probe={"keeper": {"enabled": False}}) for dc in mesh.federation.datacenters)
+    mesh.federation = replace(mesh.federation, datacenters=tuple(datacenters))
+    runner.run(mesh.context())
+    assert not read_keys(mesh)
+    assert read_status(meshkit) == ("2027-01-01", set())
+
+
+def test_leave_deletes_keys_and_names_revocation(meshkit, mesh):
+    assert "meshkit rotate ca mesh-ca" in meshkit("leave", "eks", "--yes").err
+    assert mesh.clusters["eks"].get(FUTURE) is None
+
+
+def test_old_backup_recovers_primary_without_ca_key(meshkit, mesh, tmp_path, monkeypatch):
+    monkeypatch.setenv("MESHKIT_CA_PASSPHRASE", "correct horse")
+    lose_ca_key(mesh)
+    keys = read_keys(mesh)
+    file = str(tmp_path / "mesh.backup")
+    assert meshkit("backup", file).code == 0
+    let_years_pass(mesh, 3)
+    lose_primary(mesh, monkeypatch)
+    result = meshkit("recover", "aks", "--context", "new-aks", "--from", file, "--yes")
+    assert result.code == 0, result.err
+    assert inspect.inspect(secret_text(mesh.clusters["aks"].get(SERVER), "tls.crt")).not_after > mesh.clock.now()
+    assert read_keys(mesh) == keys
