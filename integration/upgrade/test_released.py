@@ -6,6 +6,7 @@ import json
 import os
 from collections.abc import Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
@@ -110,8 +111,9 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
     }
     check_schedule_and_results(earlier)  # the agents still run the released code
 
-    mesh.federate()
+    deadline = mesh.federate()["deadline"]
 
+    assert datetime.fromisoformat(deadline["at"]) > datetime.now(UTC) + timedelta(days=5 * 366)
     assert mesh.identity() == identity
     assert writes(mesh.federate("--dry-run")) == []
     check_schedule_and_results(earlier)

@@ -110,6 +110,16 @@ def test_unusable_future_certificates_are_neither_installed_nor_counted(fault):
     assert cluster.reports_end_of(0)
 
 
+def test_keeper_repairs_restored_secret_and_reports_repeated_reverts():
+    cluster = Cluster(400)
+    readiness = []
+    for _ in range(3):
+        cluster.put(manifests.create_server_secret(AKS, cluster.series.pairs[0]))
+        assert cluster.renew() == cluster.series.pairs[3][0]
+        readiness.append(cluster.is_ready())
+    assert readiness == [True, True, False]
+
+
 def test_keeper_fails_after_last_certificate():
     cluster = Cluster(6 * 365)
     cluster.renew()

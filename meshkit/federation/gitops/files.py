@@ -86,6 +86,8 @@ def _describe_secrets(renderings: Sequence[RenderedDatacenter]) -> str:
         "Secrets or SOPS instead, run `meshkit render --secrets DIR`, which writes them to private files. Keep their",
         "names, keys and the label `app.kubernetes.io/managed-by: meshkit`.",
         "",
+        "Leave `meshkit-server-cert` to `meshkit federate`. The keeper renews it, and your tool would undo that.",
+        "",
         "| datacenter | namespace | Secret | keys |",
         "|---|---|---|---|",
     ]

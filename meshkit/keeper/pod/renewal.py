@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import base64
 import time
+from collections import deque
 from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 
@@ -25,6 +26,10 @@ SETTLING_SHARE = 1 / 365
 TRIAL_INTERVAL_S = 600.0
 """Seconds between dry runs, which find a missing permission or an admission policy months before a renewal."""
 
+REVERTS = 3
+REVERT_WINDOW_S = 4 * 3600.0
+"""So many installations of one certificate in this time mean that a tool such as Sealed Secrets undoes them."""
+
 
 class Renewal:
     """Replaces the servers' certificate if a newer one is due, or if clients would refuse it."""
@@ -35,6 +40,7 @@ class Renewal:
         self._settings = settings
         self._api = api
         self._next_trial = 0.0
+        self._installed: deque[tuple[float, str]] = deque(maxlen=REVERTS)
 
     def run(self) -> Iterator[MetricFamily]:
         """Renew the certificate if needed, and yield the end of the last one."""
@@ -55,10 +61,14 @@ class Renewal:
         )
         if chosen is not current:
             self._write(secret, chosen)
+            self._installed.append((time.monotonic(), chosen.certificate))
             log_event("certificate_installed", not_before=chosen.validity.start, not_after=chosen.validity.end)
         elif usable and time.monotonic() >= self._next_trial:
             self._write(secret, future[-1], "&dryRun=All")
             self._next_trial = time.monotonic() + TRIAL_INTERVAL_S
+        recent = [certificate for at, certificate in self._installed if time.monotonic() - at < REVERT_WINDOW_S]
+        if recent.count(chosen.certificate) == REVERTS:
+            raise ProgramError(f"another program keeps reverting Secret {names.SERVER_CERT}; remove it from GitOps")
 
     def _read_future(self) -> list[KeyPair]:
         try:
