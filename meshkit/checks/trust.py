@@ -52,8 +52,8 @@ def _find_stopped_renewal(state: FederationState) -> Iterator[Violation]:
 
 
 def _find_near_deadline(state: FederationState) -> Iterator[Violation]:
-    if (deadline := state.deadline) and deadline.at - state.seen_at < NOTICE:
-        text = f"{deadline.subject} is valid only until {deadline.at:%Y-%m-%d %H:%M} UTC"
+    if (deadline := state.deadline) and timedelta() < deadline.at - state.seen_at < NOTICE:
+        text = f"{deadline.subject} expires on {deadline.at:%Y-%m-%d %H:%M} UTC"
         yield Violation("", text, hint=f"replace it: {deadline.command}")
 
 

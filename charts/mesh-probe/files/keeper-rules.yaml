@@ -12,7 +12,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the mesh stops at {{ $value | humanizeTimestamp }}, when the server certificate of {{ $labels.src_cluster }} expires"
-          description: "If meshkit status reports that the CA expires, run meshkit rotate ca. Otherwise, run this on a machine with the CA key: meshkit rotate certificates"
+          description: "After that time, run meshkit federate. If meshkit status reports that the CA expires, run meshkit rotate ca. Otherwise, run this on a machine with the CA key: meshkit rotate certificates"
       - alert: MeshRootCaEnding
         expr: min by (src_cluster) (meshkit_keeper_mesh_ca_end_timestamp_seconds) < time() + 3628800
         for: @down@

@@ -30,7 +30,8 @@ AUTOSCALER_STATUS = Ref("ConfigMap", "cluster-autoscaler-status", "kube-system")
 
 
 PROBE = ("60m", "160Mi")
-"""The total CPU and memory requests of the containers in charts/mesh-probe."""
+KEEPER = ("5m", "32Mi")
+"""The CPU and memory requests of the two pods of charts/mesh-probe."""
 
 
 @dataclass(frozen=True)
@@ -97,15 +98,21 @@ def list_pod_requests(federation: Federation, datacenter: Datacenter) -> tuple[P
         _read_requests(chart.pods, datacenter, part, count)
         for part, count in chart.values.count_pods(datacenter).items()
     ]
-    cpu, memory = PROBE
-    probe = PodRequests(
-        "probe",
+    parts.append(_create_probe_requests(datacenter, "probe", PROBE))
+    if datacenter.has_keeper:
+        parts.append(_create_probe_requests(datacenter, "keeper", KEEPER))
+    return tuple(parts)
+
+
+def _create_probe_requests(datacenter: Datacenter, what: str, requests: tuple[str, str]) -> PodRequests:
+    cpu, memory = requests
+    return PodRequests(
+        what,
         count=1,
         cpu=parse_quantity(cpu),
         memory=parse_quantity(memory),
         placement=placement.get_placement(datacenter, placement.PROBE),
     )
-    return (*parts, probe)
 
 
 def parse_quantity(quantity: Any) -> float:

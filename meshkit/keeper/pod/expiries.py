@@ -22,7 +22,7 @@ OVERDUE_SHARE = 1 / 4
 class ServedCertificates:
     """Reads the certificate of each server, which differs from that in the Secret if the server doesn't reload it."""
 
-    name = "server_certificates"
+    name = "server-certificates"
 
     def __init__(self, host: str = names.SERVERS, port: int = names.HTTPS_PORT) -> None:
         self._host = host
@@ -58,7 +58,7 @@ class ServedCertificates:
 class MeshCa:
     """Reads the root CA of proxies and sidecars, which Consul never renews. This needs no token."""
 
-    name = "mesh_ca"
+    name = "mesh-ca"
 
     def __init__(self, consul: ConsulClient) -> None:
         self._consul = consul
