@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from http import HTTPStatus
 
 from meshkit.keeper.pod.consul import ConsulClient
+from meshkit.keeper.pod.consul_data import ConsulData
 from meshkit.keeper.pod.expiries import MeshCa, ServedCertificates
-from meshkit.keeper.pod.gateway_tasks import create_gateway_tasks
+from meshkit.keeper.pod.gateway_tasks import TOKEN_FILE, create_gateway_tasks
 from meshkit.keeper.pod.renewal import Renewal
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Runner, Task, format_metrics
@@ -28,6 +29,7 @@ def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[Task]:
         Renewal(settings, api),
         ServedCertificates(),
         MeshCa(ConsulClient(settings)),
+        ConsulData(settings, ConsulClient(settings, TOKEN_FILE)),
         *create_gateway_tasks(settings, api),
     ]
 
