@@ -38,7 +38,7 @@ from meshkit.model.federation import Datacenter, Federation
 TRUST_DOMAIN = "test.consul"
 NAMESPACE = "shop"
 CALLER = Place("aks", NAMESPACE)
-PORT_NAMES = ("ADMIN_PORT", "AGENT_PORT", "MESH_PORT", "TUNNEL_PORT", "OVERFLOW_PORT")
+PORT_NAMES = ("ADMIN_PORT", "AGENT_PORT", "MESH_PORT", "TUNNEL_PORT", "OVERFLOW_PORT", "LOCAL_PORT")
 _reserved = []
 
 
@@ -74,16 +74,24 @@ class Authority:
         self._name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "test")])
         self.pem = self._sign(self._key, self._name, x509.BasicConstraints(ca=True, path_length=None))
 
-    def issue(self, place):
+    def issue(self, place, left=timedelta(days=1)):
+        """Return a certificate that expires after ``left``, which may be negative."""
         key = ec.generate_private_key(ec.SECP256R1())
         uri = f"spiffe://{TRUST_DOMAIN}/ns/default/dc/{place.datacenter}/svc/{proxy_config.get_identity(place)}"
         names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
         pem = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )
-        return {"CertPEM": self._sign(key, x509.Name([]), names), "PrivateKeyPEM": pem.decode()}
+        certificate = self._sign(key, x509.Name([]), names, left)
+        parsed = x509.load_pem_x509_certificate(certificate.encode())
+        return {
+            "CertPEM": certificate,
+            "PrivateKeyPEM": pem.decode(),
+            "ValidAfter": parsed.not_valid_before_utc.isoformat(),
+            "ValidBefore": parsed.not_valid_after_utc.isoformat(),
+        }
 
-    def _sign(self, key, subject, extension):
+    def _sign(self, key, subject, extension, left=timedelta(days=1)):
         now = datetime.now(UTC)
         builder = x509.CertificateBuilder(
             issuer_name=self._name,
@@ -91,7 +99,7 @@ class Authority:
             public_key=key.public_key(),
             serial_number=x509.random_serial_number(),
             not_valid_before=now - timedelta(hours=1),
-            not_valid_after=now + timedelta(days=1),
+            not_valid_after=now + left,
         )
         signed = builder.add_extension(extension, critical=True).sign(self._key, hashes.SHA256())
         return signed.public_bytes(serialization.Encoding.PEM).decode()
@@ -236,7 +244,7 @@ class Mesh(ExitStack):
     def server(self, datacenter="eks"):
         return self.pods[Place(datacenter, NAMESPACE)]
 
-    def expose(self, name, protocol, options=None, **targets):
+    def expose(self, name, protocol, options=None, state="ready", **targets):
         """Expose the port of a server in each datacenter. Return the caller's port. ``options`` are of Exposure."""
         port = reserve_port()
         self._targets[name] = targets
@@ -250,11 +258,12 @@ class Mesh(ExitStack):
         )
         self.exposures[name] = replace(exposure, **options or {})
         self.apply()
-        self.wait_for_states(name, **dict.fromkeys(targets, "ready"))
+        self.wait_for_states(name, **dict.fromkeys(targets, state))
         return port
 
     def get_key(self, name):
-        return self.exposures[name].get_key(self.exposures[name].ports[0])
+        first = self.exposures[name].split()[0]
+        return first.get_key(first.ports[0])
 
     def apply(self):
         """Give the agents the current exposures, limits, rules and intentions, and wait until Envoy uses them."""
@@ -323,7 +332,8 @@ class Mesh(ExitStack):
         config = proxy_config.create_config(federation, datacenters[place.datacenter], place)
         del config["gateway_pods"]  # the agent would ask the machine's DNS server
         for peer in config["peers"].values():
-            peer.update(host="127.0.0.1", port=self.links[peer["datacenter"]].port)
+            if peer["datacenter"] != place.datacenter:
+                peer.update(host="127.0.0.1", port=self.links[peer["datacenter"]].port)
         for port in config["imports"]:
             port["hostname"] = "127.0.0.1"
             if place != CALLER:
@@ -345,5 +355,5 @@ class Mesh(ExitStack):
                 "metadata": {"labels": {"kubernetes.io/service-name": name}},
                 "addressType": "IPv4",
                 "ports": each,
-                "endpoints": [{"addresses": ["127.0.0.1"]}],
+                "endpoints": [{"addresses": ["127.0.0.1"], "hostname": f"{name}-0"}],
             }

@@ -1,11 +1,9 @@
 """Verify that HTTP ports refuse ambiguous requests, and keep applications away from the proxies' own headers."""
 
-import base64
-import json
 from contextlib import closing, contextmanager, suppress
 
 import pytest
-from cryptography.hazmat.primitives.asymmetric import ed25519
+from datapath import jwts
 from datapath.http2_wire import head, open_session
 from datapath.http_cases import CHUNKED, Exchange
 from datapath.http_differences import UPGRADE
@@ -14,7 +12,6 @@ from datapath.http_wire import Server, build, chunk, connect, exchange, find_err
 from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER
 from meshkit.expose.pod.envoy_routes import ATTEMPT_HEADER, FAIL_HEADER
 from meshkit.expose.pod.names import SERVICE_HEADER
-from meshkit.model.exposure import Jwt
 
 HIDDEN = request("GET /hidden")
 AMBIGUOUS = {
@@ -36,7 +33,6 @@ AMBIGUOUS = {
 }
 FOR_STATUS = request("GET /hidden", f"{SERVICE_HEADER}: status", "Connection: close")
 PROTOCOLS = ("other", "websocket", "h2c", "H2C", "TLS/1.2")
-ISSUER = "https://login.example"
 
 
 @pytest.fixture(scope="module")
@@ -68,15 +64,8 @@ def tunneled(mesh):
 @pytest.fixture(scope="module")
 def guarded(mesh, server):
     """Return a port that requires JWTs, and a header with a valid one."""
-
-    def encode(data):
-        return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-    key = ed25519.Ed25519PrivateKey.generate()
-    public = {"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": encode(key.public_key().public_bytes_raw())}
-    text = ".".join(encode(json.dumps(each).encode()) for each in ({"alg": "EdDSA"}, {"iss": ISSUER}))
-    made = mesh.expose("guarded", "http", {"jwt": Jwt(ISSUER, keys=json.dumps({"keys": [public]}))}, eks=server.port)
-    return made, f"Authorization: Bearer {text}.{encode(key.sign(text.encode()))}"
+    jwt, token = jwts.create()
+    return mesh.expose("guarded", "http", {"jwt": jwt}, eks=server.port), f"Authorization: Bearer {token}"
 
 
 def answer_all(peer):

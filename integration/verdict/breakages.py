@@ -20,6 +20,7 @@ PROXY = "meshkit-proxy"
 DEPLOYMENT = f"deployment/{PROXY}"
 DOWN = "MeshExposureDown"
 ABSENT = "MeshExposureProxiesAbsent"
+REPAIR = "MeshProxyNeedsRepair"
 TASK = "MeshProxyTaskFailing"
 
 
@@ -179,9 +180,11 @@ def service_of_serving_proxies_deleted(shop):
 
 @add(OUTAGES, "proxies_not_ready", alert=ABSENT)
 def proxies_start_without_their_secret(shop):
+    shop.kubectl(shop.near, CALLING, "delete", f"secret/{PROXY}-cache")
     with changed(shop, shop.near, CALLING, f"secret/{PROXY}", {"data": {"token": base64.b64encode(b"none").decode()}}):
         shop.kubectl(shop.near, CALLING, "delete", "pods", "-l", "meshkit.dev/proxy", "--now")
         yield
+    shop.expose("both")
     wait_for_proxies(shop)
 
 
@@ -248,6 +251,8 @@ def last_datacenter_drained(shop):
 
 @add(OUTAGES, "proxies_not_registered", is_repaired=True)
 def proxies_deregistered(shop):
+    # With their token, the proxies would register again.
+    shop.patch(shop.far, SERVING, f"secret/{PROXY}", {"data": {"token": base64.b64encode(b"none").decode()}})
     with shop.connect() as context:
         context.consul(shop.far).deregister_node(get_identities(shop)[1])
     yield
@@ -352,7 +357,7 @@ def link_cut(shop):
 # Faults that leave the calls working
 
 
-@add(THREATS, "proxies_token_rejected", alert=TASK, is_repaired=True)
+@add(THREATS, "proxies_token_rejected", alert=REPAIR, is_repaired=True)
 def token_replaced(shop):
     shop.patch(shop.near, CALLING, f"secret/{PROXY}", {"data": {"token": base64.b64encode(b"none").decode()}})
     yield
@@ -364,7 +369,19 @@ def consul_unreachable(shop):
         yield
 
 
+@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
+def cache_deleted(shop):
+    shop.kubectl(shop.near, CALLING, "delete", f"secret/{PROXY}-cache")
+    yield
+
+
 @add(THREATS, "proxies_task_failed", alert=TASK)
+def rules_damaged(shop):
+    with changed(shop, shop.near, CALLING, "configmap/meshkit-traffic", {"data": {"config.json": "{"}}):
+        yield
+
+
+@add(THREATS, "proxies_account_rejected", alert=REPAIR)
 def permissions_removed(shop):
     role = shop.read(shop.near, CALLING, f"role/{PROXY}")
     shop.patch(

@@ -21,6 +21,7 @@ MAX_DELAY_S = 60.0
 COMMANDS = ("status", "check", "list", "api")
 NOT_IN_LAB = {
     "proxies_certificate_expired": "Consul's shortest lifetime of a certificate is an hour",
+    "proxies_cannot_renew": "integration/unattended/test_lost_primary.py stops the primary",
     "gateway_lacks_route": "a race within Consul causes it",
     "proxies_lose_data": "integration/expose/test_released_proxies.py runs the released proxies",
 }

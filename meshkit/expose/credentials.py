@@ -49,20 +49,24 @@ def create_secret(context: Context, place: Place) -> Manifest:
 def write_tokens(context: Context) -> None:
     """Create the missing tokens. Each one allows only reading its own certificate and intentions, and registering."""
     consul = context.consul(context.federation.primary.name)
+    places = find_places(context.federation.exposures)
+    stored_rules = consul.policy_rules([get_identity(place) for place in places])
 
     def write(place: Place) -> None:
         identity = get_identity(place)
         token = _derive_token(context, place)
         description = f"{DESCRIPTION}{place}"
+        rules = f'service "{identity}" {{ policy = "write" }}\nnode "{identity}" {{ policy = "write" }}'
+        if stored_rules.get(identity) != rules:
+            consul.write_policy(identity, rules, description)
         if not (consul.token(token) or {}).get("Policies"):
-            consul.write_policy(identity, f'service "{identity}" {{ policy = "write" }}', description)
             consul.write_token(
                 token,
                 create_accessor(token),
                 {"Description": description, "Policies": [{"Name": identity}], "Local": False},
             )
 
-    call_each(write, find_places(context.federation.exposures), limit=4)
+    call_each(write, places, limit=4)
 
 
 def delete_unused_tokens(context: Context) -> None:

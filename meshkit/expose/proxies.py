@@ -27,7 +27,7 @@ from meshkit.expose import (
     registration,
     traffic_rules,
 )
-from meshkit.expose.pod.names import PROXY, RULES
+from meshkit.expose.pod.names import CACHE, PROXY, RULES
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE, OWN_KINDS, SELECTOR
 from meshkit.federation.context import Context
@@ -101,7 +101,8 @@ def _compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectC
     """Yield the objects to change. Raise UsageError if an object of the user has one of the proxies' names."""
     kube = context.kube[dc.name]
     services = _read_services(kube, place)
-    objects = list(proxy_objects.create_objects(context.federation, dc, place))
+    cache = proxy_objects.create_object("Secret", CACHE, place.namespace)  # its data belongs to the proxies
+    objects = [cache, *proxy_objects.create_objects(context.federation, dc, place)]
     for each in _list_headless(context, place):
         objects += member_records.create(dc, place.namespace, each, services)
     wanted = {Ref(each["kind"], each["metadata"]["name"], place.namespace): each for each in objects}
@@ -210,8 +211,8 @@ def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
 
 def _remove_unused(context: Context, dc: Datacenter) -> None:
     for place in _find_unused(context, dc):
-        context.consul(dc.name).deregister_node(get_identity(place))
         _uninstall(context, place)
+        context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
     _write_index(context, dc, find_places(context.federation.exposures))
 
 

@@ -16,6 +16,7 @@ from meshkit.expose import proxy_config
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.names import (
     AGENT_PORT,
+    CACHE,
     CONFIG_KEY,
     MEMBER_LABEL,
     MEMORY_VARIABLE,
@@ -101,7 +102,7 @@ def is_own(found: Manifest) -> bool:
 
 
 def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iterator[Manifest]:
-    """Yield all objects except the Secret and the traffic rules. The NetworkPolicy precedes the pods."""
+    """Yield all objects except the Secrets and the traffic rules. The NetworkPolicy precedes the pods."""
     create = partial(create_object, name=PROXY, namespace=place.namespace)
     called = [each for each in federation.exposures if place in each.callers]
     yield create("NetworkPolicy", spec=_create_policy(place, called, _list_scrapers(dc)))
@@ -117,6 +118,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
                 "resourceNames": [PROXY, RULES],
                 "verbs": ["list", "watch"],
             },
+            {"apiGroups": [""], "resources": ["secrets"], "resourceNames": [CACHE], "verbs": ["get", "patch"]},
         ],
     )
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}

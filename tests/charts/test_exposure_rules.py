@@ -10,6 +10,7 @@ from charts.rendering import CHARTS
 from linux_only import require_programs
 from meshkit.expose.pod import health
 from meshkit.expose.pod.names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
+from meshkit.expose.pod.task_errors import MISSING
 from meshkit.expose.pod.view import View
 from meshkit.pods.inside.prometheus import format_metrics
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
@@ -78,6 +79,32 @@ CASES["ending certificate"] = (
     scrape(view={"leaf": LEAF | {"ValidBefore": "1970-01-01T00:03:00Z"}}),
     ["MeshProxyCertificateEnding"],
 )
+UNSIGNED = {"consul": "HTTP 500 for /v1/agent/connect/ca/leaf/a: CA is uninitialized"}
+CASES |= {
+    "no primary": (scrape(view={"leaf": LEAF}, errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
+    "no primary and no certificate": (scrape(errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
+    "no Consul": (scrape(errors={"consul": "timed out"}), ["MeshProxyTaskFailing"]),
+    "no cache": (scrape(errors={"cache": f"Secret {MISSING}"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
+    "old token": (scrape(errors={"consul": "HTTP 403"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
+    "new account": (scrape(errors={"rules": "HTTP 401"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
+}
+
+
+def create_renewal_test(name, outcome):
+    """Return a test of the text of MeshProxyCannotRenew."""
+    description = (
+        f"Consul's CA is uninitialized. Calls between aks/front and other namespaces or clusters {outcome}. "
+        "Bring the primary back, or recover it from a backup. Show Consul's reason: meshkit check"
+    )
+    alert = {
+        "exp_labels": {"severity": "warning", "src_cluster": "aks", "src_namespace": "front"},
+        "exp_annotations": {
+            "summary": "aks can't sign certificates until the primary returns",
+            "description": description,
+        },
+    }
+    expected = {"alertname": "MeshProxyCannotRenew", "eval_time": "5m", "exp_alerts": [alert]}
+    return create_test(name, *CASES[name]) | {"alert_rule_test": [expected]}
 
 
 def create_test(name, metrics, alerts):
@@ -97,6 +124,8 @@ def test_rules_fire_as_expected(tmp_path):
     thresholds = yaml.safe_load((CHART / "values.yaml").read_text())["monitoring"]["thresholds"]
     (tmp_path / "rules.yaml").write_text(re.sub(r"@(\w+)@", lambda found: str(thresholds[found[1]]), RULES))
     tests = [create_test(name, *case) for name, case in CASES.items()]
+    tests.append(create_renewal_test("no primary", "fail in 20s"))
+    tests.append(create_renewal_test("no primary and no certificate", "fail now"))
     (tmp_path / "cases.yaml").write_text(yaml.safe_dump({"rule_files": ["rules.yaml"], "tests": tests}))
 
     done = subprocess.run(

@@ -2,6 +2,7 @@
 
 import json
 from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
@@ -12,7 +13,8 @@ from meshkit.api import plain_traces
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import UnreachableError
 from meshkit.expose import proxy_status
-from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
+from meshkit.expose.pod.names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
+from meshkit.expose.pod.task_errors import MISSING
 from meshkit.expose.proxy_config import get_identity
 from meshkit.federation import runner
 from meshkit.health.exposures import CHECKS as EXPOSURE_CHECKS
@@ -170,13 +172,50 @@ def test_problems_of_proxies_degrade_working_path(shop):
     for code, status in {
         "proxies_token_rejected": {"errors": {"consul": "HTTP 403 for /v1/connect/intentions/match"}},
         "proxies_consul_failed": {"errors": {"consul": "timed out"}},
-        "proxies_task_failed": {"errors": {"endpoints": "HTTP 403 for /apis"}},
+        "proxies_task_failed": {"errors": {"endpoints": "timed out"}},
+        "proxies_account_rejected": {"errors": {"endpoints": "HTTP 403 for /apis"}},
+        "proxies_object_missing": {"errors": {"cache": f"Secret {CACHE} {MISSING}"}},
         "proxies_config_rejected": {"unapplied": ["listeners"]},
         "proxies_outdated": {"config": "old"},
         "proxies_certificate_expired": {"certificate_expires": "2000-01-01T00:00:00Z"},
     }.items():
         shop.status = status
         assert shop.trace() == ("degraded", code)
+
+
+def test_lost_primary_is_named_with_time_left_and_expiry_breaks_only_other_paths(shop):
+    shop.run("expose delete api --yes")
+    shop.run(f"{EXPOSE} --to eks/shop")
+    end = shop.eks.clock() + timedelta(hours=30, minutes=30)
+    shop.status = {"errors": {"consul": "HTTP 500: CA is uninitialized"}, "certificate_expires": end.isoformat()}
+    assert shop.trace("eks/shop eks/shop/api") == ("degraded", "proxies_cannot_renew")
+    for words in ("eks can't sign certificates until the primary aks returns", "fail in 30 h", "CA is uninitialized"):
+        assert words in shop.cause["evidence"]
+        assert words in shop.run("status", None).out
+
+    shop.status["certificate_expires"] = "2000-01-01T00:00:00Z"
+    assert shop.check() == ["warn", "pass"]
+    shop.run(f"{EXPOSE} --to eks/web")
+    assert shop.check(1)[0] == "fail"
+    shop.answer("source failed")
+    assert shop.trace("eks/web eks/shop/api", 1) == ("broken", "proxies_cannot_renew")
+    assert "have failed since 2000-01-01" in shop.cause["evidence"]
+
+
+def test_federate_adds_cache_and_rights_and_keeps_cached_data(shop, world):
+    cache = Ref("Secret", CACHE, "shop")
+    consul = world.context().consul("aks")
+    consul.write_policy(SERVER, f'service "{SERVER}" {{ policy = "write" }}', "")
+    shop.eks.remove(cache)
+    shop.run("federate --yes")
+    assert f'node "{SERVER}"' in consul.policy_rules([SERVER])[SERVER]
+
+    shop.eks.patch(cache, {"data": {"consul.json": "e30="}})
+    assert CACHE not in shop.run("federate --dry-run").out
+    shop.run("federate --yes")
+    assert shop.eks.get(cache)["data"] == {"consul.json": "e30="}
+    shop.run("expose delete api --yes")
+    assert shop.eks.get(cache) is None
 
 
 def test_token_explains_failure_only_if_no_proxy_is_ready(shop, monkeypatch):

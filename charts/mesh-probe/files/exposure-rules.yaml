@@ -25,7 +25,7 @@ groups:
         annotations:
           summary: "no proxy in {{ $labels.src_cluster }}/{{ $labels.src_namespace }} reports on the exposure {{ $labels.exposure }}"
           description: >-
-            No proxy is ready, or Prometheus doesn't scrape the proxies.
+            No proxy is ready, or Prometheus doesn't scrape the proxies. If their objects were deleted, meshkit federate restores them.
             Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
             {{ $labels.src_cluster }}/{{ $labels.src_namespace }}/{{ reReplaceAll ".*/" "" $labels.exposure }}
       - alert: MeshExposureMemberDown
@@ -78,6 +78,30 @@ groups:
         annotations:
           summary: "the task {{ $labels.task }} fails in a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }}"
           description: "The proxy keeps its last configuration and certificate. Show the error and its fix: meshkit check"
+      - alert: MeshProxyCannotRenew
+        expr: >-
+          clamp_min(min by (src_cluster, src_namespace)
+          (meshkit_proxy_certificate_not_after_timestamp_seconds or meshkit_proxy_problem * 0
+          unless on (src_cluster, src_namespace) meshkit_proxy_certificate_not_after_timestamp_seconds) - time(), 0)
+          and on (src_cluster, src_namespace) meshkit_proxy_problem{reason="proxies_cannot_renew"}
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.src_cluster }} can't sign certificates until the primary returns"
+          description: >-
+            Consul's CA is uninitialized. Calls between {{ $labels.src_cluster }}/{{ $labels.src_namespace }} and other namespaces or clusters
+            {{ if gt $value 0.0 }}fail in {{ humanizeDuration $value }}{{ else }}fail now{{ end }}.
+            Bring the primary back, or recover it from a backup. Show Consul's reason: meshkit check
+      - alert: MeshProxyNeedsRepair
+        expr: max by (src_cluster, src_namespace, reason) (meshkit_proxy_problem{reason=~"proxies_(object_missing|token_rejected|account_rejected)"})
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "the proxies of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} have lost an object or a permission ({{ $labels.reason }})"
+          description: >-
+            Running proxies keep their last values.
+            {{ if eq $labels.reason "proxies_account_rejected" }}After the repair, restart the Deployment meshkit-proxy, so that its pods get new tokens.{{ end }}
+            Repair the proxies: meshkit federate
       - alert: MeshProxyLimitReached
         expr: max by (src_cluster, src_namespace, limit) (meshkit_proxy_limit_reached)
         for: @down@
@@ -93,4 +117,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the certificate of a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} was not renewed"
-          description: "Consul renews it before 90% of its lifetime, and all calls fail when it expires. Find the cause: meshkit check"
+          description: "Consul renews it before 90% of its lifetime, and calls between namespaces or clusters fail when it expires. Find the cause: meshkit check"

@@ -13,7 +13,10 @@ from functools import partial
 from http.client import HTTPException
 
 from meshkit.expose.pod import counters, endings, envoy, readers, self_tests, silent_pods
+from meshkit.expose.pod.cache import CacheUpdater
+from meshkit.expose.pod.catalog_entry import Registrar
 from meshkit.expose.pod.configurator import Configurator
+from meshkit.expose.pod.consul_reader import ConsulReader
 from meshkit.expose.pod.counter_reader import CounterReader
 from meshkit.expose.pod.hosts import HostChecker
 from meshkit.expose.pod.names import CONFIG_KEY, MEMBER_LABEL, PROXY, RULES
@@ -51,7 +54,9 @@ class Agent:
             "log": partial(self._follow_log, endings.LogReader()),
         }
         polls: dict[str, Task] = {
-            "consul": readers.ConsulReader(state),
+            "consul": ConsulReader(state),
+            "cache": CacheUpdater(state),
+            "registration": Registrar(state),
             "dns": partial(readers.resolve_peers, state),
             "gateways": partial(silent_pods.resolve_gateways, state),
             "hosts": HostChecker(state),
@@ -145,17 +150,17 @@ class Agent:
             self.state.record(endings=found)
 
     def _watch_config(self) -> None:
-        for data in readers.watch_data("configmaps", PROXY):
+        for data in readers.watch_data("ConfigMap", PROXY, CONFIG_KEY):
             self.state.update_view(config=json.loads(data[CONFIG_KEY]))
             self._report("config", "")
 
     def _watch_rules(self) -> None:
-        for data in readers.watch_data("configmaps", RULES):
+        for data in readers.watch_data("ConfigMap", RULES, CONFIG_KEY):
             self.state.update_view(rules=json.loads(data[CONFIG_KEY]))
             self._report("rules", "")
 
     def _watch_credentials(self) -> None:
-        for data in readers.watch_data("secrets", PROXY):
+        for data in readers.watch_data("Secret", PROXY, "token", "ca.crt"):
             self.state.update_view(credentials={key: base64.b64decode(value).decode() for key, value in data.items()})
             self._report("credentials", "")
 

@@ -49,10 +49,11 @@ class Configurator:
         return Applied(view, routings)
 
     def _plan_detours(self, snapshot: Snapshot) -> dict[str, Detour]:
-        watched = snapshot.view.peers.keys() & snapshot.peers.keys()
+        view = snapshot.view
+        watched = [each for each in view.peers if each in snapshot.peers and not view.is_own(each)]
         self._planners = {identity: self._planners.get(identity) or DetourPlanner() for identity in watched}
         return {
-            identity: planner.update(snapshot.view, identity, snapshot.peers[identity])
+            identity: planner.update(view, identity, snapshot.peers[identity])
             for identity, planner in self._planners.items()
         }
 

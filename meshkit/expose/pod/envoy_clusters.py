@@ -30,7 +30,7 @@ from meshkit.expose.pod.envoy_parts import (
     create_tls,
     get_alpn,
 )
-from meshkit.expose.pod.names import ALIVE, OVERFLOW_PORT, SERVICE_HEADER, TUNNEL_PORT, WIRE
+from meshkit.expose.pod.names import ALIVE, LOCAL_PORT, OVERFLOW_PORT, SERVICE_HEADER, TUNNEL_PORT, WIRE
 from meshkit.expose.pod.routing import Routings
 from meshkit.expose.pod.view import Address, Detour, Export, Import, Json, View
 
@@ -276,7 +276,8 @@ def _limit(view: View, port: Import) -> Json:
 
 def _create_mesh_cluster(view: View, name: str, identity: str, alpn: Sequence[str] = ()) -> Json:
     peer = view.peers[identity]
-    tls = create_tls([{"exact": view.get_spiffe_id(identity, peer["datacenter"])}]) | {"alpn_protocols": alpn}
+    names = [{"exact": view.get_spiffe_id(identity, peer["datacenter"])}]
+    tls = create_tls(names, is_local=view.is_own(identity)) | {"alpn_protocols": alpn}
     sni = f"{identity}.default.{peer['datacenter']}.internal.{view.trust_domain}"
     return _create_cluster(name, _find_endpoints(view, identity)) | {
         "transport_socket": create_extension("tls", f"{TLS}.UpstreamTlsContext", common_tls_context=tls, sni=sni)
@@ -284,6 +285,8 @@ def _create_mesh_cluster(view: View, name: str, identity: str, alpn: Sequence[st
 
 
 def _find_endpoints(view: View, identity: str) -> list[Address]:
+    if view.is_own(identity):
+        return [("127.0.0.1", LOCAL_PORT)]
     peer = view.peers[identity]
     address = view.addresses.get(peer["host"])
     return [(address, peer["port"])] if address else []

@@ -31,7 +31,7 @@ from meshkit.expose.pod.envoy_parts import (
     create_tls,
     get_alpn,
 )
-from meshkit.expose.pod.names import MESH_PORT, OVERFLOW_PORT, SERVICE_HEADER, TUNNEL_PORT, WIRE
+from meshkit.expose.pod.names import LOCAL_PORT, MESH_PORT, OVERFLOW_PORT, SERVICE_HEADER, TUNNEL_PORT, WIRE
 from meshkit.expose.pod.routing import Routing, Routings
 from meshkit.expose.pod.view import Export, Import, Json, View
 
@@ -48,12 +48,9 @@ KEEPALIVE = (
 
 def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
     """Yield the listeners for other proxies, on loopback, and for each imported port."""
-    yield _create_listener(
-        "mesh",
-        create_address(ANY, MESH_PORT),
-        list(_create_mesh_chains(view)),
-        listener_filters=[create_extension("alpn", "filters.listener.tls_inspector.v3.TlsInspector")],
-    )
+    yield _create_serving_listener(view, "mesh", create_address(ANY, MESH_PORT), is_local=False)
+    if any(map(view.is_own, view.peers)):
+        yield _create_serving_listener(view, "local", create_address("127.0.0.1", LOCAL_PORT), is_local=True)
     for name, port, routes in (("tunnel", TUNNEL_PORT, "source"), ("overflow", OVERFLOW_PORT, "overflow")):
         chain = {"filters": [envoy_http.create_loopback(view, routes)]}
         yield _create_listener(name, create_address("127.0.0.1", port), [chain], bypass_overload_manager=True)
@@ -76,6 +73,13 @@ def _create_listener(name: str, address: Json, chains: Sequence[Json], **more: A
     }
 
 
+def _create_serving_listener(view: View, name: str, address: Json, *, is_local: bool) -> Json:
+    """Return a listener for the exports. The local one has the same checks, and admits only the proxy's identity."""
+    inspector = create_extension("alpn", "filters.listener.tls_inspector.v3.TlsInspector")
+    chains = list(_create_mesh_chains(view, is_local=is_local))
+    return _create_listener(name, address, chains, listener_filters=[inspector])
+
+
 def _create_wire() -> Json:
     """Return a listener within Envoy, which connects to the cluster that the calling cluster's metadata names."""
     cluster = {"text_format_source": {"inline_string": f"%DYNAMIC_METADATA({WIRE}:cluster)%"}}
@@ -93,9 +97,13 @@ def _create_wire() -> Json:
     }
 
 
-def _create_mesh_chains(view: View) -> Iterator[Json]:
+def _create_mesh_chains(view: View, *, is_local: bool) -> Iterator[Json]:
     """Yield a chain for HTTP, one for each TCP port and calling datacenter, and one that closes other connections."""
-    tls = _create_server_tls([{"prefix": f"spiffe://{view.trust_domain}/"}])
+    if is_local:
+        caller = {"exact": view.get_spiffe_id(view.config["identity"], view.config["datacenter"])}
+    else:
+        caller = {"prefix": f"spiffe://{view.trust_domain}/"}
+    tls = _create_server_tls([caller], is_local=is_local)
     yield {"filters": [envoy_http.create_exit(view)], "transport_socket": tls}
     yield {
         "filter_chain_match": {"application_protocols": [envoy_http.UPLOAD_ALPN]},
@@ -105,14 +113,16 @@ def _create_mesh_chains(view: View) -> Iterator[Json]:
     yield {"filter_chain_match": {"application_protocols": [ANY_TCP_PORT]}}
     for each in view.exports:
         if each["protocol"] == "tcp":
-            yield from _create_tcp_chains(view, each)
+            yield from _create_tcp_chains(view, each, is_local=is_local)
 
 
-def _create_tcp_chains(view: View, export: Export) -> Iterator[Json]:
+def _create_tcp_chains(view: View, export: Export, *, is_local: bool) -> Iterator[Json]:
     """Yield chains that check callers during the handshake. An RBAC filter would let a server's greeting pass."""
     key = export["key"]
     for datacenter in sorted(set(export["callers"].values())):
         callers = [name for name, at in export["callers"].items() if at == datacenter and view.is_allowed(name)]
+        if is_local:
+            callers = list(filter(view.is_own, callers))
         if callers:
             yield {
                 "filter_chain_match": {"application_protocols": [get_alpn(key, name) for name in callers]},
@@ -125,17 +135,17 @@ def _create_tcp_chains(view: View, export: Export) -> Iterator[Json]:
                     )
                 ],
                 "transport_socket": _create_server_tls(
-                    [{"exact": view.get_spiffe_id(name, datacenter)} for name in callers]
+                    [{"exact": view.get_spiffe_id(name, datacenter)} for name in callers], is_local=is_local
                 ),
             }
 
 
-def _create_server_tls(callers: Sequence[Json]) -> Json:
+def _create_server_tls(callers: Sequence[Json], *, is_local: bool) -> Json:
     """Return TLS settings without resumption, which would skip the check of the caller's certificate."""
     return create_extension(
         "tls",
         f"{TLS}.DownstreamTlsContext",
-        common_tls_context=create_tls(callers),
+        common_tls_context=create_tls(callers, is_local=is_local),
         require_client_certificate=True,
         disable_stateless_session_resumption=True,
         disable_stateful_session_resumption=True,

@@ -54,8 +54,11 @@ def create_source(name: str) -> Json:
     return {"path_config_source": {"path": f"./{name}.json"}}
 
 
-def create_tls(peers: Sequence[Json]) -> Json:
-    """Return TLS settings with this proxy's certificate. One of ``peers`` must match the other side's SPIFFE ID."""
+def create_tls(peers: Sequence[Json], *, is_local: bool = False) -> Json:
+    """Return TLS settings with this proxy's certificate. One of ``peers`` must match the other side's SPIFFE ID.
+
+    ``is_local`` is for a proxy's connections to itself on loopback, which accept an expired certificate.
+    """
     if not peers:
         raise ValueError("without names, Envoy would accept every certificate of the mesh")
     names = [{"san_type": "URI", "matcher": peer} for peer in peers]
@@ -63,7 +66,10 @@ def create_tls(peers: Sequence[Json]) -> Json:
         "tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_3"},
         "tls_certificate_sds_secret_configs": [{"name": "leaf", "sds_config": create_source("leaf")}],
         "combined_validation_context": {
-            "default_validation_context": {"match_typed_subject_alt_names": names},
+            "default_validation_context": {
+                "match_typed_subject_alt_names": names,
+                "allow_expired_certificate": is_local,
+            },
             "validation_context_sds_secret_config": {"name": "roots", "sds_config": create_source("roots")},
         },
     }

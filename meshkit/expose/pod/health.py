@@ -6,8 +6,9 @@ The label ``reason`` has the code of the cause that ``meshkit check`` derives fr
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 
+from meshkit.expose.pod import task_errors
 from meshkit.expose.pod.names import (
     DENIED,
     DRAINED,
@@ -43,6 +44,7 @@ GAUGES = {
     "meshkit_exposure_missing_members": "Pods of a headless Service that are not exposed.",
     "meshkit_traffic_state": "1 for the state of the port in the serving cluster.",
     "meshkit_proxy_task_failing": "1 while a task of the proxy's agent fails.",
+    "meshkit_proxy_problem": "1 for each cause of the failing tasks. The reason is a code for meshkit explain.",
     "meshkit_proxy_limit_reached": "1 if the proxy has refused connections or requests at a limit in the last minute.",
     "meshkit_proxy_certificate_not_before_timestamp_seconds": "Start of the validity of the proxy's certificate.",
     "meshkit_proxy_certificate_not_after_timestamp_seconds": "End of the validity of the proxy's certificate.",
@@ -65,7 +67,9 @@ def find_reasons(view: View, status: ProxyStatus, port: Import) -> Iterator[str]
     destinations = list(status["imports"].get(key, {}).values())
     used = [each for each in destinations if each["weight"]]
     for each in used or destinations:
-        if each["state"] != READY:
+        if each["state"] == UNREACHABLE and _has_expired(view):
+            yield "proxies_certificate_expired"
+        elif each["state"] != READY:
             yield REASONS.get(each["state"], REASONS[UNREACHABLE])
         elif each["failure"]:
             yield "application_refuses" if each["failure"] == REFUSED else "application_unreachable"
@@ -104,6 +108,10 @@ def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iter
         yield "meshkit_traffic_state", (*labels, *flow, ("state", _get_state(each))), 1
 
 
+def _has_expired(view: View) -> bool:
+    return "ValidBefore" in view.leaf and datetime.fromisoformat(view.leaf["ValidBefore"]) < datetime.now(UTC)
+
+
 def _get_state(destination: DestinationStatus) -> str:
     return NO_APPLICATION if destination["state"] == READY and destination["failure"] else destination["state"]
 
@@ -112,6 +120,8 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
     for task in _list_failing_tasks(status):
         yield "meshkit_proxy_task_failing", (("task", task),), 1
     if status:
+        for reason in sorted({task_errors.classify(task, text) for task, text in status["errors"].items()}):
+            yield "meshkit_proxy_problem", (("reason", reason),), 1
         for limit in status["reached_limits"]:
             yield "meshkit_proxy_limit_reached", (("limit", limit),), 1
     for name, key in (("before", "ValidAfter"), ("after", "ValidBefore")):

@@ -6,6 +6,9 @@ PROXY = "meshkit-proxy"
 PROXY_LABEL = "meshkit.dev/proxy"
 """The label of the proxies' pods and of all their objects. Its value is ``true``."""
 
+CACHE = f"{PROXY}-cache"
+"""The Secret in which the proxies keep their last certificate, roots and intentions."""
+
 RULES = "meshkit-traffic"
 """The ConfigMap with drained datacenters and weights."""
 
@@ -25,6 +28,9 @@ TUNNEL_PORT = 19001
 
 OVERFLOW_PORT = 19002
 """The port on loopback at which Envoy sends each attempt of a request to another datacenter."""
+
+LOCAL_PORT = 19003
+"""The port on loopback at which a proxy serves its own calls to its namespace's exports."""
 
 NEW_PORT_NAME = "mesh-tcp"
 """A second name of the mesh port. Pods of commit 011abee6 lack it, so EndpointSlices show whether any are left."""

@@ -53,7 +53,10 @@ class PageServer(Server):
         except (OSError, HTTPException):
             status = None
             traffic = ""
-        gauges = health.create_families(view, status, has_started=snapshot.has_started)
+        # The alerts about a proxy that can't start need its cluster and namespace too.
+        gauges = health.create_families(
+            view if view.config else snapshot.view, status, has_started=snapshot.has_started
+        )
         return create_text_page(traffic + prometheus.format_metrics(gauges))
 
     def _get_status(self, _query: Query) -> Page:

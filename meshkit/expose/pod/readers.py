@@ -14,13 +14,13 @@ from urllib.request import Request, urlopen
 from meshkit.expose.pod.names import PROXY, PROXY_LABEL
 from meshkit.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.expose.pod.state import SharedState
+from meshkit.expose.pod.task_errors import MISSING
 from meshkit.expose.pod.view import Json
-from meshkit.pods.inside import client, kubernetes
+from meshkit.pods.inside import kubernetes
 from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.log import log_bug
 
 TIMEOUT_S = 5.0
-LEAF_S = 30.0
 SERVICES_S = 5.0
 KEYS_S = 300.0
 MAX_KEYS_BYTES = 1 << 20
@@ -31,10 +31,13 @@ def watch(api: str, resource: str, **selectors: str) -> Iterator[list[Json]]:
     return kubernetes.ApiClient(kubernetes.find_server()).watch(api, resource, **selectors)
 
 
-def watch_data(resource: str, name: str) -> Iterator[Json]:
-    """Yield the data of a ConfigMap or Secret while it exists."""
-    for found in watch("api/v1", resource, fieldSelector=f"metadata.name={name}"):
-        yield from (each["data"] for each in found)
+def watch_data(kind: str, name: str, *keys: str) -> Iterator[Json]:
+    """Yield the data of a ConfigMap or Secret. Raise ProgramError if the object or one of the keys is missing."""
+    for found in watch("api/v1", f"{kind.lower()}s", fieldSelector=f"metadata.name={name}"):
+        data = found[0].get("data") if found else None
+        if not data or not all(data.get(key) for key in keys):
+            raise ProgramError(f"{kind} {name} {MISSING}")
+        yield data
 
 
 def list_services(**selectors: str) -> dict[str, Json]:
@@ -44,7 +47,7 @@ def list_services(**selectors: str) -> dict[str, Json]:
 
 
 class ServiceReader:
-    """Reads the Services of the imports. It polls, because users who may expose Services may not watch them."""
+    """Reads the Services that select the proxies. It polls, because users who expose Services may not watch them."""
 
     def __init__(self, state: SharedState) -> None:
         self._state = state
@@ -52,7 +55,10 @@ class ServiceReader:
 
     def __call__(self) -> None:
         """Read the Services if that is due."""
-        names = {each["service"] for each in self._state.get().view.imports if each["service"]}
+        view = self._state.get().view
+        names = {each["service"] for each in view.imports if each["service"]}
+        if view.exports:
+            names.add(PROXY)
         if not names or time.monotonic() < self._due:
             return
         found = list_services(labelSelector=f"{PROXY_LABEL}=true")
@@ -60,43 +66,6 @@ class ServiceReader:
             found |= list_services(fieldSelector=f"metadata.name={name}")
         self._state.update_view(services={name: found.get(name, {}) for name in names})
         self._due = time.monotonic() + SERVICES_S
-
-
-class ConsulReader:
-    """Reads the mesh's roots, this proxy's certificate and its intentions from the datacenter's servers."""
-
-    def __init__(self, state: SharedState) -> None:
-        self._state = state
-        self._leaf_at = 0.0
-
-    def __call__(self) -> None:
-        """Read everything once."""
-        view = self._state.get().view
-        if not (view.config and view.credentials):
-            return
-        identity = view.config["identity"]
-        headers = {"X-Consul-Token": view.credentials["token"]}
-        host, _, port = view.config["consul"].rpartition(":")
-        trust = client.trust_ca_text(view.credentials["ca.crt"], f"server.{view.config['datacenter']}.consul")
-        with closing(client.Connection(host, int(port), TIMEOUT_S, trust)) as connection:
-            rules = json.load(connection.get(f"/v1/connect/intentions/match?by=destination&name={identity}", headers))
-            intentions = [
-                (each["SourceName"], each.get("Action", ""))
-                for each in rules[identity] or ()
-                if not each.get("SourcePeer")
-            ]
-            self._state.update_view(intentions=intentions)
-            found = json.load(connection.get("/v1/agent/connect/ca/roots", headers))
-            if not found["Roots"]:
-                raise ProgramError("the datacenter has no mesh CA yet")
-            roots = "\n".join(each["RootCert"] for each in found["Roots"])
-            self._state.update_view(trust_domain=found["TrustDomain"], roots=roots)
-            if time.monotonic() >= self._leaf_at:
-                leaf = json.load(connection.get(f"/v1/agent/connect/ca/leaf/{identity}", headers))
-                # Each server caches another certificate.
-                if not view.leaf or leaf["ValidAfter"] > view.leaf["ValidAfter"]:
-                    self._state.update_view(leaf=leaf)
-                self._leaf_at = time.monotonic() + LEAF_S
 
 
 def watch_peer(state: SharedState, identity: str, report: PeerReport) -> None:
@@ -117,7 +86,8 @@ def watch_peer(state: SharedState, identity: str, report: PeerReport) -> None:
 def resolve_peers(state: SharedState) -> None:
     """Resolve the Services through which peers are reached. Envoy would do that separately for each cluster."""
     missing = []
-    for host in {peer["host"] for peer in state.get().view.peers.values()}:
+    view = state.get().view
+    for host in {peer["host"] for identity, peer in view.peers.items() if not view.is_own(identity)}:
         try:
             address = socket.gethostbyname(host)
         except OSError:

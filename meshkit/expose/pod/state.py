@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, TypedDict, Unpack
 
+from meshkit.expose.pod.consul_values import ConsulValues
 from meshkit.expose.pod.endings import Endings
 from meshkit.expose.pod.peers import PeerReport
 from meshkit.expose.pod.routing import Routing, Routings
@@ -57,6 +58,8 @@ class Snapshot:
     failed_connections: Mapping[str, int] = field(default_factory=dict)
     """The number of Envoy's failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
+    cached: ConsulValues | None = None
+    """The values that the namespace's proxies have stored."""
 
     def get_reports(self, port: Import) -> dict[str, PeerReport]:
         """Return the report of a port's peer in each serving datacenter. A new peer counts as unreachable."""
@@ -75,6 +78,7 @@ class ViewChanges(TypedDict, total=False):
     roots: str
     leaf: Mapping[str, Any]
     intentions: Sequence[tuple[str, str]]
+    intentions_read_at: float
     addresses: Mapping[str, str]
     jwks: Mapping[str, str]
     failed_hosts: frozenset[str]
@@ -93,6 +97,7 @@ class Observations(TypedDict, total=False):
     outcomes: Mapping[str, Outcomes]
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]
+    cached: ConsulValues | None
 
 
 class SharedState:

@@ -107,12 +107,13 @@ class View:
     credentials: Mapping[str, str] = field(default_factory=dict, repr=False)
     slices: Sequence[Mapping[str, Any]] | None = None
     services: Mapping[str, Mapping[str, Any]] = field(default_factory=dict, compare=False)
-    """The spec of each import's Service by name. It is empty if the Service doesn't exist."""
+    """The spec of each import's Service and of serving proxies by name. It is empty if the Service is missing."""
     trust_domain: str = ""
     roots: str = ""
     leaf: Mapping[str, Any] = field(default_factory=dict, repr=False)
     intentions: Sequence[tuple[str, str]] | None = None
     """The sources and actions of the intentions for this proxy, in the order of their precedence."""
+    intentions_read_at: float = field(default=0.0, compare=False)
     addresses: Mapping[str, str] = field(default_factory=dict)
     jwks: Mapping[str, str] = field(default_factory=dict)
     failed_hosts: frozenset[str] = frozenset()
@@ -167,6 +168,10 @@ class View:
     def is_complete(self) -> bool:
         """Return whether all sources have been read once."""
         return bool(self.config and self.rules and self.leaf) and None not in (self.slices, self.intentions)
+
+    def is_own(self, identity: str) -> bool:
+        """Return whether a peer is this namespace itself. Calls to it stay in the calling proxy."""
+        return identity == self.config.get("identity")
 
     def is_drained(self, name: str, datacenter: str) -> bool:
         """Return whether a datacenter must get no new requests for a service."""

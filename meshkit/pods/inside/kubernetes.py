@@ -33,6 +33,8 @@ class ApiClient:
     def request(self, method: str, path: str, item: Object | None = None) -> Object:
         """Return the response's object. Raise StatusError if the API server refuses, or ProgramError."""
         headers, trust = self._read_credentials()
+        if method == "PATCH":
+            headers["Content-Type"] = "application/merge-patch+json"
         body = json.dumps(item).encode() if item else None
         url = self._server + path
         response = client.request(url, method, body=body, headers=headers, trust=trust, timeout_s=TIMEOUT_S)
@@ -44,6 +46,14 @@ class ApiClient:
             message = ""
         name = path.partition("?")[0].rpartition("/")[2]
         raise StatusError(f"{method} {name}: HTTP {response.status} {message}", response.status)
+
+    def get_object(self, api: str, resource: str, name: str) -> Object:
+        """Return an object of the pod's namespace. Raise like ``request``."""
+        return self.request("GET", self._create_path(api, f"{resource}/{name}"))
+
+    def patch_object(self, api: str, resource: str, name: str, change: Object) -> Object:
+        """Send a merge patch for an object of the pod's namespace. Raise like ``request``."""
+        return self.request("PATCH", self._create_path(api, f"{resource}/{name}"), change)
 
     def list_objects(self, api: str, resource: str, **selectors: str) -> list[Object]:
         """Return the matching objects of the pod's namespace from the API server's cache. Raise like ``request``."""

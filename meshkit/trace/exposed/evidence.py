@@ -72,6 +72,8 @@ class Proxies:
     place: Place
     context: str
     config: Json
+    primary: str = ""
+    """The name of the federation's primary datacenter."""
     error: MeshkitError | None = None
     now: datetime | None = None
     deployment: Manifest | None = None

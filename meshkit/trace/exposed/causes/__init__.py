@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from meshkit.trace.cause import Cause
-from meshkit.trace.exposed.causes import application, capacity, proxies, route
+from meshkit.trace.exposed.causes import application, capacity, proxies, renewal, route
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
-PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*capacity.CAUSES, *proxies.CAUSES)
+PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*capacity.CAUSES, *renewal.CAUSES, *proxies.CAUSES)
 EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *PROXY_CAUSES,
     *route.CAUSES,

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from datetime import datetime
-
+from meshkit.expose.pod import task_errors
 from meshkit.expose.pod.names import PROXY, UNREACHABLE
 from meshkit.expose.pod.status import is_failing
 from meshkit.kubernetes import get_condition, get_value
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.trace.exposed.causes.renewal import is_broken_by_expiry, list_expired
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
 APPLICATION_LOGS = "{kubectl} logs service/{service} --all-containers --tail 50"
 NO_RESPONSE = "proxies_no_response"
 REQUESTS_FAILING = "requests_failing"
-OPTIONAL_TASKS = frozenset({"dns", "jwt", "hosts", "services", "names", "applications", "counters"})
+OPTIONAL_TASKS = frozenset(
+    {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration"}
+)
 """The agent's tasks without which a proxy can start."""
 
 MIN_FAILURES = 2
@@ -26,20 +28,14 @@ SYMPTOMS = Causes[ExposedEvidence]("source sidecar")
 """Failures that most broken paths lead to. A trace reports them only if no other cause explains them."""
 
 
-def _find_errors(evidence: ExposedEvidence, kind: str) -> Detections:
-    """Yield the agents' errors of one kind. They break a path only if they keep all proxies from starting."""
+def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
+    """Yield the agents' errors with one cause. They break a path only if they keep all proxies from starting."""
     for side, hop in evidence.sides:
         errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
         for task, text in sorted(errors.items()):
-            if _classify_error(task, text) == kind and (task != "jwt" or evidence.path.exposure.jwt):
+            if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 yield Detection(f"the proxies in {side.place} report: {task}: {text}", hop=hop, severity=severity)
-
-
-def _classify_error(task: str, text: str) -> str:
-    if task != "consul":
-        return "other"
-    return "token" if text.startswith("HTTP 403") else "consul"
 
 
 @CAUSES.add(
@@ -60,33 +56,43 @@ def _detect_missing(evidence: ExposedEvidence) -> Detections:
 
 
 @CAUSES.add(
-    "proxies_token_rejected",
+    task_errors.TOKEN_REJECTED,
     "Consul rejects the ACL token of an exposure's proxies",
-    symptom="new proxies don't start; running proxies miss changes of intentions, "
-    "and fail when their certificate expires",
+    symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
     evidence="the proxies report HTTP status 403 from Consul",
     fix="restore the token: {restore}",
     severity="warning",
 )
 def _detect_rejected_token(evidence: ExposedEvidence) -> Detections:
-    return _find_errors(evidence, "token")
+    return _find_errors(evidence, task_errors.TOKEN_REJECTED)
 
 
 @CAUSES.add(
-    "proxies_consul_failed",
+    task_errors.CONSUL_FAILED,
     "an exposure's proxies can't read from the Consul servers",
-    symptom="new proxies don't start; running proxies miss changes of intentions, "
-    "and fail when their certificate expires",
+    symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
     evidence="the proxies report the error of their last request to Consul",
     fix="check the servers, and that NetworkPolicies let the proxies reach them: meshkit status",
     severity="warning",
 )
 def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
-    return _find_errors(evidence, "consul")
+    return _find_errors(evidence, task_errors.CONSUL_FAILED)
 
 
 @CAUSES.add(
-    "proxies_task_failed",
+    task_errors.OBJECT_MISSING,
+    "an object of an exposure's proxies is missing or damaged",
+    symptom="running proxies keep their last values, but new proxies may not start",
+    evidence="the proxies report one of their ConfigMaps, Secrets or Services",
+    fix="restore the object: meshkit federate",
+    severity="warning",
+)
+def _detect_missing_objects(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.OBJECT_MISSING)
+
+
+@CAUSES.add(
+    task_errors.TASK_FAILED,
     "an exposure's proxies can't read or apply a part of their configuration",
     symptom="the proxies keep using old endpoints, traffic rules or keys",
     evidence="the proxies report an error of the API server, of DNS or of an issuer of JWTs",
@@ -94,7 +100,19 @@ def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
     severity="warning",
 )
 def _detect_other_errors(evidence: ExposedEvidence) -> Detections:
-    return _find_errors(evidence, "other")
+    return _find_errors(evidence, task_errors.TASK_FAILED)
+
+
+@CAUSES.add(
+    task_errors.ACCOUNT_REJECTED,
+    "the API server rejects the ServiceAccount of an exposure's proxies",
+    symptom="the proxies keep using old endpoints and traffic rules",
+    evidence="the proxies report HTTP status 401 or 403, as after the deletion of their ServiceAccount or Role",
+    fix=f"restore the account and its tokens: meshkit federate && {{kubectl}} rollout restart deployment/{PROXY}",
+    severity="warning",
+)
+def _detect_rejected_account(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.ACCOUNT_REJECTED)
 
 
 @CAUSES.add(
@@ -146,15 +164,16 @@ def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:
 @CAUSES.add(
     "proxies_certificate_expired",
     "the certificate of an exposure's proxy has expired",
-    symptom="TLS handshakes between the proxies fail",
+    symptom="TLS handshakes between the proxies fail; calls within one namespace of one cluster keep working",
     evidence="the proxy reports an end date before the time of its cluster",
     fix=f"find out why the proxy can't renew its certificate: {LOGS}",
 )
 def _detect_expired(evidence: ExposedEvidence) -> Detections:
     for side, hop in evidence.sides:
-        for pod, page in side.serving.items():
-            if (end := page["certificate_expires"]) and side.now and datetime.fromisoformat(end) < side.now:
-                yield Detection(f"the certificate of pod {pod} in {side.place} expired at {end}", hop=hop)
+        severity: Severity = "error" if is_broken_by_expiry(evidence, side) else "warning"
+        for pod in list_expired(side):
+            text = f"the certificate of pod {pod} in {side.place} expired at {side.pages[pod]['certificate_expires']}"
+            yield Detection(text, hop=hop, severity=severity)
 
 
 @CAUSES.add(

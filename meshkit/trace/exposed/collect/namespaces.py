@@ -62,7 +62,8 @@ def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxie
 
 def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxies:
     dc = context.get_cluster(place.datacenter)
-    empty = Proxies(place, dc.context, proxy_config.create_config(context.federation, dc, place))
+    config = proxy_config.create_config(context.federation, dc, place)
+    empty = Proxies(place, dc.context, config, primary=context.federation.primary.name)
     calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
     calls["nodes"] = partial(shared.lost_nodes, dc.name)
     if empty.config["exports"]:

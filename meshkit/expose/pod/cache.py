@@ -1,0 +1,61 @@
+"""Keep the last values from Consul in a Secret, so that new proxies can start while Consul fails."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from http import HTTPStatus
+
+from meshkit.expose.pod import consul_values
+from meshkit.expose.pod.consul_values import ConsulValues
+from meshkit.expose.pod.names import CACHE
+from meshkit.expose.pod.state import SharedState
+from meshkit.expose.pod.task_errors import MISSING
+from meshkit.pods.inside import kubernetes
+from meshkit.pods.inside.errors import ProgramError, StatusError
+
+INTERVAL_S = 10.0
+MAX_SKEW_S = 5.0
+"""A stored time that lies further in the future doesn't count, or it would protect outdated intentions."""
+
+
+class CacheUpdater:
+    """Reads the Secret, and writes it if this proxy has newer values. All replicas do that."""
+
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
+        self._compared: ConsulValues | None = None
+        self._due = 0.0
+
+    def __call__(self) -> None:
+        """Update the Secret if the proxy's values have changed, or if a comparison is due."""
+        view = self._state.get().view
+        if not view.config:
+            return
+        own = consul_values.get_values(view)
+        if own == self._compared and time.monotonic() < self._due:
+            return
+        try:
+            self._update(view.config["identity"], own)
+        except StatusError as error:
+            if error.status == HTTPStatus.CONFLICT:  # another replica was faster, so the next call compares again
+                return
+            if error.status == HTTPStatus.NOT_FOUND:
+                raise ProgramError(f"Secret {CACHE} {MISSING}") from error
+            raise
+        self._compared = own
+        self._due = time.monotonic() + INTERVAL_S
+
+    def _update(self, identity: str, own: ConsulValues | None) -> None:
+        api = kubernetes.ApiClient(kubernetes.find_server())
+        secret = api.get_object("api/v1", "secrets", CACHE)
+        stored = consul_values.decode(secret.get("data") or {}, identity)
+        if stored and stored.read_at > time.time() + MAX_SKEW_S:
+            stored = replace(stored, read_at=0.0)
+        self._state.record(cached=stored)
+        if own is None:
+            return
+        wanted = consul_values.merge(stored, own) if stored else own
+        if wanted != stored:
+            metadata = {"resourceVersion": secret["metadata"]["resourceVersion"]}
+            api.patch_object("api/v1", "secrets", CACHE, {"metadata": metadata, "data": consul_values.encode(wanted)})

@@ -1,0 +1,41 @@
+"""Send requests to the Consul servers of the proxy's datacenter."""
+
+from __future__ import annotations
+
+import json
+from http import HTTPStatus
+from typing import Any
+
+from meshkit.expose.pod.view import Json, View
+from meshkit.pods.inside import client
+from meshkit.pods.inside.errors import StatusError
+
+TIMEOUT_S = 5.0
+MAX_REASON_LENGTH = 240
+
+
+class ConsulApi:
+    """One connection to a server. Each new connection resolves the name of the servers' Service again."""
+
+    def __init__(self, view: View) -> None:
+        host, _, port = view.config["consul"].rpartition(":")
+        trust = client.trust_ca_text(view.credentials["ca.crt"], f"server.{view.config['datacenter']}.consul")
+        self._token = view.credentials["token"]
+        self._connection = client.Connection(host, int(port), TIMEOUT_S, trust)
+
+    def request(self, method: str, path: str, item: Json | None = None) -> Any:
+        """Return the parsed response. Raise StatusError with Consul's reason, or the errors of ``http.client``."""
+        body = json.dumps(item) if item else None
+        self._connection.request(method, path, body, {"X-Consul-Token": self._token})
+        response = self._connection.getresponse()
+        text = response.read(client.LIMIT).decode(errors="replace")
+        if response.status == HTTPStatus.OK:
+            return json.loads(text)
+        if self._token:
+            text = text.replace(self._token, "TOKEN")
+        reason = " ".join(text.split())[:MAX_REASON_LENGTH]
+        raise StatusError(f"HTTP {response.status} for {path.partition('?')[0]}: {reason}", response.status)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
