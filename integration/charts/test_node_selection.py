@@ -14,9 +14,10 @@ TOLERATIONS = [{"key": "pool", "operator": "Equal", "value": "infra", "effect": 
 def test_pods_get_selector_and_tolerations(chart: str) -> None:
     values = {} if chart == "digits" else meshkit_values(chart)
     theirs = {"nodeSelector": {"pool": "infra"}, "tolerations": TOLERATIONS}
-    for given, expected in (({}, (LINUX, None)), (theirs, (LINUX | {"pool": "infra"}, TOLERATIONS))):
+    for given, expected in (({}, (LINUX, [])), (theirs, (LINUX | {"pool": "infra"}, TOLERATIONS))):
         found = [
-            (spec["nodeSelector"], spec.get("tolerations")) for *_, spec in workloads(render(chart, values | given))
+            (spec["nodeSelector"], [each for each in spec.get("tolerations", ()) if "tolerationSeconds" not in each])
+            for *_, spec in workloads(render(chart, values | given))
         ]
         assert found
         assert found == [expected] * len(found)

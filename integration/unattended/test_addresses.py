@@ -25,11 +25,12 @@ PROBES = """probes:
 CALL_CONSUL = """
 import json, sys
 sys.path.insert(0, "/keeper/keeper.zip")
-from meshkit.keeper.pod import consul, gateway_tasks, settings
+from meshkit.keeper.pod import consul, settings
+from meshkit.keeper.pod.gateway.tasks import TOKEN_FILE
 from meshkit.pods.inside.errors import ProgramError
 name, *request = json.loads(sys.argv[1])
 try:
-    print(json.dumps(consul.ConsulClient(settings.Settings(name, "", ""), gateway_tasks.TOKEN_FILE).request(*request)))
+    print(json.dumps(consul.ConsulClient(settings.Settings(name, "", ""), TOKEN_FILE).request(*request)))
 except ProgramError as error:
     print(json.dumps({"error": str(error)}))
 """
@@ -50,7 +51,7 @@ def mesh(unfederated: Mesh, tmp_path_factory):
     unfederated.federate()
     for source, target in permutations(unfederated.names):
         unfederated.meshkit("allow", f"mesh-probe-{source}", f"mesh-probe-{target}")
-        run_nft(source, f"add table {TABLE} {{ chain silence {{ type filter hook prerouting priority -400; }}; }}")
+        run_nft(source, f"add table {TABLE} {{ chain silence {{ type filter hook prerouting priority -150; }}; }}")
     yield unfederated
     for name in unfederated.names:
         run_nft(name, f"delete table {TABLE}")
@@ -68,7 +69,8 @@ def move(mesh, number, *names):
     """Give load balancers new addresses. The old ones drop all packets, so that no connection gets a reset."""
     old = {name: read_address(mesh, name) for name in names}
     for name in names:
-        run_nft(name, f"add rule {TABLE} silence ip daddr {old[name]} tcp dport 443 drop")
+        match = f"ct original ip daddr {old[name]} ct original proto-dst 443"  # both directions
+        run_nft(name, f"add rule {TABLE} silence meta l4proto tcp {match} drop")
     for name in names:
         new = f"{old[name].rpartition('.')[0]}.{number}"
         patch = json.dumps({"status": {"loadBalancer": {"ingress": [{"ip": new}]}}})
@@ -148,6 +150,10 @@ def test_requests_return_after_a_new_address(mesh, side):
     wait_for_requests(mesh)
     move(mesh, 50, mesh.names[side])
     wait_for_requests(mesh)
+
+
+def test_primary_has_announced_its_address(mesh):
+    assert "move_announced" in mesh.kubectl(mesh.names[0], "logs", KEEPER[0])
 
 
 def test_checks_and_scheduled_probes_recover(mesh):

@@ -5,7 +5,7 @@ from meshkit.pods.program import INSIDE, Program
 KEEPER = Program(
     name="keeper",
     module="meshkit.keeper.pod.main",
-    files=(INSIDE, "meshkit/consul/names.py", "meshkit/keeper/pod/*.py"),
+    files=(INSIDE, "meshkit/consul/names.py", "meshkit/keeper/pod/*.py", "meshkit/keeper/pod/gateway/*.py"),
 )
 
 

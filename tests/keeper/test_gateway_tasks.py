@@ -8,12 +8,12 @@ import pytest
 
 from meshkit.consul.gateway import OPTIONS
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
-from meshkit.keeper.pod.gateway_catalog import Move
-from meshkit.keeper.pod.gateway_moves import AddressList, MoveAnnouncement
-from meshkit.keeper.pod.gateway_objects import GatewayObjects
-from meshkit.keeper.pod.gateway_registration import GatewayRegistration
-from meshkit.keeper.pod.gateway_relay import Relay
-from meshkit.keeper.pod.gateway_status import GatewayStatus
+from meshkit.keeper.pod.gateway.catalog import Move
+from meshkit.keeper.pod.gateway.moves import AddressList, MoveAnnouncement
+from meshkit.keeper.pod.gateway.objects import GatewayObjects
+from meshkit.keeper.pod.gateway.registration import GatewayRegistration
+from meshkit.keeper.pod.gateway.relay import Relay
+from meshkit.keeper.pod.gateway.status import GatewayStatus
 from meshkit.keeper.pod.settings import Settings
 from meshkit.pods.inside.errors import ProgramError, StatusError
 from meshkit.pods.inside.gateways import CONFIG_MAP, Address, get_addresses
@@ -145,6 +145,16 @@ def test_primary_announces_its_address_until_the_secondary_has_it():
     catalog.lists["eks"]["aks"] = NEW
     assert run(MoveAnnouncement(catalog)) == []
     assert catalog.moves == {"eks": None}
+
+
+def test_primary_asks_a_current_secondary_again_after_the_next_move():
+    catalog = Catalog("aks", {"aks": {"aks": OLD, "eks": OTHER}, "eks": {"aks": OLD}})
+    task = MoveAnnouncement(catalog)
+    run(task)
+    catalog.lists["eks"]["aks"] = OTHER
+    assert run(task) == []
+    catalog.lists["aks"]["aks"] = NEW
+    assert run(task) == [("meshkit_gateway_move_pending", "eks")]
 
 
 @pytest.mark.parametrize(

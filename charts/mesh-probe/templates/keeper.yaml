@@ -64,9 +64,13 @@ spec:
       terminationGracePeriodSeconds: 5
       enableServiceLinks: false
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      # Leave a lost node after 30 s instead of 5 minutes. Kubernetes uses a taint's first toleration, so yours come first.
+      tolerations:
+        {{- with .Values.tolerations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       securityContext: {{- include "probe.podSecurity" . | nindent 8 }}
       containers:
         - name: keeper

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from meshkit.keeper.pod.consul import ConsulClient
 from meshkit.keeper.pod.consul_data import ConsulData
 from meshkit.keeper.pod.expiries import MeshCa, ServedCertificates
-from meshkit.keeper.pod.gateway_tasks import TOKEN_FILE, create_gateway_tasks
+from meshkit.keeper.pod.gateway.tasks import TOKEN_FILE, create_gateway_tasks
 from meshkit.keeper.pod.renewal import Renewal
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Runner, Task, format_metrics

@@ -7,15 +7,16 @@ the servers' connections to that address, and Consul does the rest.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 
 from meshkit.consul.names import GATEWAY
-from meshkit.keeper.pod.gateway_catalog import GatewayCatalog, Move
-from meshkit.keeper.pod.gateway_objects import GatewayObjects
-from meshkit.keeper.pod.gateway_relay import Relay
+from meshkit.keeper.pod.gateway.catalog import GatewayCatalog, Move
+from meshkit.keeper.pod.gateway.objects import GatewayObjects
+from meshkit.keeper.pod.gateway.relay import Relay
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.gateways import Address
@@ -25,12 +26,17 @@ from meshkit.pods.inside.prometheus import MetricFamily
 THREADS = 8
 """Secondaries that the primary calls at the same time. An unreachable one takes 5 s."""
 
+CONFIRMED_S = 600.0
+"""Seconds until the primary asks a secondary with the current address again. A restore can bring back an old one."""
+
 
 @dataclass
 class MoveAnnouncement:
     """The primary's task that writes its address into each secondary that has another one."""
 
     catalog: GatewayCatalog
+    _confirmed: dict[str, tuple[Address, float]] = field(default_factory=dict)
+    _unavailable: set[str] = field(default_factory=set)
     name = "gateway-announcement"
 
     def run(self) -> Iterator[MetricFamily]:
@@ -51,6 +57,10 @@ class MoveAnnouncement:
 
     def _announce(self, current: Address, secondary: str) -> bool:
         """Write or delete the move in a secondary. Return whether the secondary is known to have an old address."""
+        confirmed, until = self._confirmed.get(secondary, (None, 0.0))
+        if confirmed == current and time.monotonic() < until:
+            return False
+        self._confirmed.pop(secondary, None)
         move = None
         try:
             known = self.catalog.read_addresses(secondary).get(self.catalog.datacenter, current)
@@ -59,7 +69,13 @@ class MoveAnnouncement:
                 self.catalog.write_move(secondary, move)
                 log_event("move_announced" if move else "move_ended", datacenter=secondary, address=str(current))
         except ProgramError as error:  # the probes' alerts report an unreachable datacenter
-            log_event("secondary_unavailable", datacenter=secondary, error=str(error))
+            if secondary not in self._unavailable:
+                log_event("secondary_unavailable", datacenter=secondary, error=str(error))
+            self._unavailable.add(secondary)
+        else:
+            self._unavailable.discard(secondary)
+            if move is None:
+                self._confirmed[secondary] = current, time.monotonic() + CONFIRMED_S
         return move is not None
 
 

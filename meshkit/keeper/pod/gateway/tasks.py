@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from meshkit.keeper.pod.consul import ConsulClient
-from meshkit.keeper.pod.gateway_catalog import GatewayCatalog
-from meshkit.keeper.pod.gateway_moves import AddressList, MoveAnnouncement
-from meshkit.keeper.pod.gateway_objects import GatewayObjects
-from meshkit.keeper.pod.gateway_registration import GatewayRegistration
-from meshkit.keeper.pod.gateway_relay import Relay
-from meshkit.keeper.pod.gateway_status import GatewayStatus
+from meshkit.keeper.pod.gateway.catalog import GatewayCatalog
+from meshkit.keeper.pod.gateway.moves import AddressList, MoveAnnouncement
+from meshkit.keeper.pod.gateway.objects import GatewayObjects
+from meshkit.keeper.pod.gateway.registration import GatewayRegistration
+from meshkit.keeper.pod.gateway.relay import Relay
+from meshkit.keeper.pod.gateway.status import GatewayStatus
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Task
 from meshkit.pods.inside.kubernetes import ApiClient

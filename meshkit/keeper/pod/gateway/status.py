@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
-from meshkit.keeper.pod.gateway_objects import GatewayObjects, get_host
+from meshkit.keeper.pod.gateway.objects import GatewayObjects, get_host
 from meshkit.keeper.pod.settings import Settings
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.prometheus import MetricFamily

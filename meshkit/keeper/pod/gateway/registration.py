@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
-from meshkit.keeper.pod.gateway_catalog import GatewayCatalog
-from meshkit.keeper.pod.gateway_objects import GatewayObjects, get_host, is_wrongly_public
+from meshkit.keeper.pod.gateway.catalog import GatewayCatalog
+from meshkit.keeper.pod.gateway.objects import GatewayObjects, get_host, is_wrongly_public
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.kubernetes import Object
 from meshkit.pods.inside.log import log_event

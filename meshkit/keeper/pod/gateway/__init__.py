@@ -1,0 +1,1 @@
+"""Follow the changing addresses of mesh gateways."""
