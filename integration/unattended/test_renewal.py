@@ -73,6 +73,13 @@ def test_keeper_is_refused(keeper, action):
         REFUSED[action](keeper)
 
 
+def test_keeper_may_update_only_server_certificate(mesh):
+    ask = ("auth", "can-i", f"--as=system:serviceaccount:{NAMESPACE}:{names.KEEPER}", "update")
+    secrets = mesh.kubectl(mesh.names[0], "get", "secrets", "-o", "name").split()
+    allowed = [each for each in secrets if mesh.kubectl(mesh.names[0], *ask, each, check=False).strip() == "yes"]
+    assert allowed == [f"secret/{names.SERVER_CERT}"]
+
+
 def test_status_names_earlier_day_while_keeper_lacks_rights(mesh, tree):
     day = mesh.status()["deadline"]["at"]
     mesh.kubectl(mesh.names[1], "delete", "rolebinding", names.KEEPER)

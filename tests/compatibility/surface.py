@@ -207,7 +207,7 @@ def find_agent_names() -> Names:
     """Yield the agent's metrics, labels and routes."""
     agent = "meshkit/probes/agent/*.py"
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
-    yield "metrics", search("docs/reference/metrics.md", r"meshkit_(?:traffic|exposure|proxy)_[a-z_]+")
+    yield "metrics", search("docs/reference/metrics.md", r"meshkit_(?:traffic|exposure|proxy|keeper|gateway)_[a-z_]+")
     yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
     yield "routes agent", search("meshkit/probes/agent/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')

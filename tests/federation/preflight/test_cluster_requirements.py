@@ -291,3 +291,4 @@ def test_requests_match_charts_of_meshkit() -> None:
     for place, resource in enumerate(("cpu", "memory")):
         total = sum(capacity.parse_quantity(each[resource]) for each in asked)
         assert capacity.parse_quantity(capacity.PROBE[place]) == pytest.approx(total)
+        assert capacity.KEEPER[place] == probe["keeper"]["resources"]["requests"][resource]
