@@ -29,6 +29,11 @@ LAST = "last"
 
 POD_S = 120
 HEALING_S = 300
+SETTLED_S = 360
+"""The time for pods, probes and Consul to recover. Consul can ignore another datacenter for about 4 minutes."""
+
+TOKEN_S = 600
+"""The lifetime of the pods' tokens for the API server, which a new ServiceAccount makes invalid."""
 
 
 @dataclass(frozen=True)
@@ -45,6 +50,7 @@ class Kind:
     subject: str = ""
     sides: tuple[str, ...] = SIDES
     spares_local: bool = False
+    settled_s: float = SETTLED_S
     alert: str = ""
     repair: str = ""
 
@@ -147,7 +153,7 @@ def permissions_recreated(world, side, _):
     recreate_everywhere(world, side, "Role", "RoleBinding", "NetworkPolicy", "PodDisruptionBudget")
 
 
-@add(CALM, HEALING_S, subject="objects")
+@add(CALM, 0, settled_s=TOKEN_S)
 def accounts_recreated(world, side, _):
     recreate_everywhere(world, side, "ServiceAccount")
 

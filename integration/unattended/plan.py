@@ -3,7 +3,7 @@
 from random import Random
 from typing import NamedTuple
 
-from unattended.events import KINDS, LAST
+from unattended.events import KINDS, LAST, SETTLED_S
 
 from meshkit.errors import UsageError
 
@@ -57,7 +57,7 @@ def draw_round(phase, random):
 
 def draw_more(phases, random):
     """Yield steps without end. Their pairs can combine events of different phases."""
-    names = [name for name, kind in KINDS.items() if kind.phase in phases]
+    names = [name for name, kind in KINDS.items() if kind.phase in phases and kind.settled_s <= SETTLED_S]
     while True:
         first, second = (draw_event(name, random) for name in random.sample(names, 2))
         yield (first, second) if _can_pair(first, second) else (first,)

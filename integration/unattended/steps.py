@@ -14,9 +14,6 @@ POLL_S = 3
 NOTICED_S = 10
 """The time that tasks and probes need to notice a fault. Before that, their results say nothing about a recovery."""
 
-SETTLED_S = 360
-"""The time for everything else to recover. Consul can ignore another datacenter for about 4 minutes."""
-
 
 @dataclass
 class Result:
@@ -62,7 +59,7 @@ class StepRunner:
             for event in alerting:
                 self._wait_for_alert(event, result, fault_end)
             if not alerting:
-                self._wait_for_recovery(result, fault_end)
+                self._wait_for_recovery(step, result, fault_end)
             self._evaluate_requests(step, result, fault_end)
         except Exception as error:  # noqa: BLE001 - the other steps must still run
             result.problems.append(describe_error(error))
@@ -82,9 +79,9 @@ class StepRunner:
                 result.problems.append(f"{kind.alert} doesn't name {kind.repair}")
         result.alerts = sorted(alerts)
 
-    def _wait_for_recovery(self, result, fault_end):
+    def _wait_for_recovery(self, step, result, fault_end):
         """Wait until everything works, except what an earlier step has left broken."""
-        until = min(fault_end + max(result.limit_s, SETTLED_S), self._deadline)
+        until = min(fault_end + max(each.kind.settled_s for each in step), self._deadline)
         report_at = fault_end + 60
         time.sleep(NOTICED_S)
         while True:

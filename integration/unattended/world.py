@@ -37,7 +37,7 @@ class LastingMonitoring(Monitoring):
 
     def _discover(self):
         time.sleep(3)
-        with suppress(*UNAVAILABLE):
+        with suppress(*UNAVAILABLE, KeyError):  # after its node's restart, a running pod has no address at first
             if not self._get("targets")["activeTargets"]:  # a new container has no targets
                 self._targets = []
             super()._discover()

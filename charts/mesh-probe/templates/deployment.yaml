@@ -169,6 +169,7 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              # A re-created service account invalidates the token, so use the shortest lifetime.
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
               - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
