@@ -12,18 +12,16 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.backends.kube_paths import KINDS
 from meshkit.config import proxy_settings
 from meshkit.consul import images
-from meshkit.expose import proxy_config
+from meshkit.expose import proxy_account, proxy_config
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.names import (
     AGENT_PORT,
-    CACHE,
     CONFIG_KEY,
     MEMBER_LABEL,
     MEMORY_VARIABLE,
     MESH_PORT,
     NEW_PORT_NAME,
     PROXY,
-    RULES,
 )
 from meshkit.federation import datacenter_values
 from meshkit.files import formats
@@ -107,20 +105,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     called = [each for each in federation.exposures if place in each.callers]
     yield create("NetworkPolicy", spec=_create_policy(place, called, _list_scrapers(dc)))
     yield create("ServiceAccount")
-    yield create(
-        "Role",
-        rules=[
-            {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list", "watch"]},
-            {"apiGroups": [""], "resources": ["services"], "verbs": ["list"]},
-            {
-                "apiGroups": [""],
-                "resources": ["configmaps", "secrets"],
-                "resourceNames": [PROXY, RULES],
-                "verbs": ["list", "watch"],
-            },
-            {"apiGroups": [""], "resources": ["secrets"], "resourceNames": [CACHE], "verbs": ["get", "patch"]},
-        ],
-    )
+    yield create("Role", rules=proxy_account.create_rules())
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
     yield create(
         "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
@@ -238,7 +223,6 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
         security={} if dc.platform == "openshift" else {"fsGroup": specs.DEFAULT_USER.gid},
         initContainers=[init],
         serviceAccountName=PROXY,
-        automountServiceAccountToken=True,
         terminationGracePeriodSeconds=GRACE_S,
         nodeSelector={**specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
         topologySpreadConstraints=[
@@ -248,6 +232,7 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
         volumes=[
             PROGRAM.create_volume(PROGRAM_MAP),
             {"name": "envoy", "emptyDir": {"medium": "Memory", "sizeLimit": "32Mi"}},
+            proxy_account.VOLUME,
         ],
         **{key: probe[key] for key in ("tolerations", "imagePullSecrets") if probe.get(key)},
     )
@@ -261,11 +246,12 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
 
 def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_image: str) -> Iterator[Manifest]:
     applied = proxy_settings.add_defaults(settings)
+    mounts = [{"name": "envoy", "mountPath": "/envoy"}, PROGRAM.create_mount()]
     create = partial(
         specs.create_container,
         workingDir="/envoy",
         imagePullPolicy=probe.get("imagePullPolicy") or "IfNotPresent",
-        volumeMounts=[{"name": "envoy", "mountPath": "/envoy"}, PROGRAM.create_mount()],
+        volumeMounts=mounts,
     )
     create_python = partial(
         create,
@@ -286,6 +272,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
     )
     yield create_python(
         CONTROL_CONTAINER,
+        volumeMounts=[*mounts, proxy_account.MOUNT],
         ports=[{"name": "metrics", "containerPort": AGENT_PORT}],
         readinessProbe={"httpGet": {"path": "/ready", "port": AGENT_PORT}, "periodSeconds": 1, "timeoutSeconds": 5},
     )

@@ -100,7 +100,7 @@ groups:
           summary: "the proxies of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} have lost an object or a permission ({{ $labels.reason }})"
           description: >-
             Running proxies keep their last values.
-            {{ if eq $labels.reason "proxies_account_rejected" }}After the repair, restart the Deployment meshkit-proxy, so that its pods get new tokens.{{ end }}
+            {{ if eq $labels.reason "proxies_account_rejected" }}They get tokens of a re-created ServiceAccount within 10 minutes.{{ end }}
             Repair the proxies: meshkit federate
       - alert: MeshProxyLimitReached
         expr: max by (src_cluster, src_namespace, limit) (meshkit_proxy_limit_reached)

@@ -108,7 +108,7 @@ def _detect_other_errors(evidence: ExposedEvidence) -> Detections:
     "the API server rejects the ServiceAccount of an exposure's proxies",
     symptom="the proxies keep using old endpoints and traffic rules",
     evidence="the proxies report HTTP status 401 or 403, as after the deletion of their ServiceAccount or Role",
-    fix=f"restore the account and its tokens: meshkit federate && {{kubectl}} rollout restart deployment/{PROXY}",
+    fix="restore the account, and allow 10 minutes for new tokens: meshkit federate",
     severity="warning",
 )
 def _detect_rejected_account(evidence: ExposedEvidence) -> Detections:
