@@ -26,6 +26,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.slow]
 DEPLOYMENT = f"deployment/{PROXY}"
 GRPC = r"""printf '\0\0\0\0\0' | curl -si -m 5 --http2-prior-knowledge -H 'content-type: application/grpc' \
 --data-binary @- etcd-mesh:2379/etcdserverpb.Maintenance/Status | grep -ac 'grpc-status: 0'"""
+TRAFFIC = """rm -f /tmp/stop /tmp/stopped; (until [ -e /tmp/stop ]; do curl -sS -m 20 --rate 20/s 'web-mesh/[1-10]'
+redis-cli -h redis-mesh get cluster; done; touch /tmp/stopped) > /tmp/answers 2>&1 &"""
+ANSWERS = "touch /tmp/stop; until [ -e /tmp/stopped ]; do sleep 0.1; done; cat /tmp/answers"
 
 
 @pytest.fixture(scope="module")
@@ -145,6 +148,14 @@ def test_deleted_objects_are_reported_until_they_return(store):
     write_cache(store, {consul_values.VALUES_KEY: "e30="})
     wait_for(lambda: bool(read_cache(store)), "a repaired cache")
     wait_for_health(store)
+
+
+def test_no_local_call_fails_during_rollout(store):
+    store.run(TRAFFIC, SERVING, "servers")
+    for action in ("restart", "status"):
+        store.kubectl(store.near, SERVING, "rollout", action, DEPLOYMENT)
+    wait_for(lambda: "Terminating" not in store.kubectl(store.near, SERVING, "get", "pods"), "the end of old pods")
+    assert set(store.run(ANSWERS, SERVING, "servers").splitlines()) == {store.near}
 
 
 def test_support_bundle_lacks_cache(store, tmp_path):
