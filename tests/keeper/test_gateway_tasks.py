@@ -79,6 +79,9 @@ class Catalog:
     def needs_spare_entries(self):
         return True
 
+    def prompt_connection(self, datacenter):
+        assert datacenter == "aks"
+
     def read_move(self, datacenter):
         return self.moves.get(datacenter)
 

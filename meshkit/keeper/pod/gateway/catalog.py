@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from meshkit.consul.names import GATEWAY
 from meshkit.keeper.pod.consul import ConsulClient
+from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.gateways import Address, format_addresses, parse_addresses
 from meshkit.pods.inside.kubernetes import Object
 
@@ -70,6 +72,11 @@ class GatewayCatalog:
             "Output": format_addresses({"old": move.old, "new": move.new}),
         }
         self._request("PUT", "catalog/register", datacenter, {**node, "SkipNodeUpdate": True, "Check": check})
+
+    def prompt_connection(self, datacenter: str) -> None:
+        """Make the servers try to connect to a datacenter now. Their own attempts become minutes apart."""
+        with suppress(ProgramError):
+            self._request("GET", "status/leader", datacenter)
 
     def _request(self, method: str, path: str, datacenter: str, item: Object | None = None) -> Any:
         return self.consul.request(method, f"/v1/{path}?dc={datacenter}", item)

@@ -94,19 +94,24 @@ class AddressList:
         """Update the addresses. Keep those that Consul lacks, because servers without data need the primary's."""
         self._known = self._known or gateways.get_addresses(self.objects.find("configmaps", gateways.CONFIG_MAP))
         try:
-            self._known |= self._read_addresses()
+            is_moving = self._read_addresses()
         finally:
             self._update_relay()
             self.objects.store(gateways.KEY, gateways.format_addresses(self._known))
+        if is_moving:  # each attempt picks the old address or the relay at random
+            self.catalog.prompt_connection(self.primary)
         yield from ()
 
-    def _read_addresses(self) -> dict[str, Address]:
+    def _read_addresses(self) -> bool:
+        """Add Consul's addresses to the known ones. Return whether the servers lack the primary's new address."""
         # In the other order, a move that ends between the two requests would bring back the old address.
         move = self.catalog.read_move(self.catalog.datacenter) if self.relay else None
         found = self.catalog.read_addresses(self.catalog.datacenter)
-        if move and found.get(self.primary) == move.old:
-            found[self.primary] = move.new
-        return found
+        self._known |= found
+        if move is None or found.get(self.primary) != move.old:
+            return False
+        self._known[self.primary] = move.new
+        return True
 
     def _update_relay(self) -> None:
         """Relay only to an address that the servers' configuration lacks, so that they normally need no keeper."""
