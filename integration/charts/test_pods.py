@@ -75,7 +75,10 @@ def test_mounted_secrets_are_created_by_meshkit(chart: str, place: int) -> None:
     shared = {"meshkit-ca", "meshkit-server-cert", "meshkit-gossip"}
     own = {"meshkit-bootstrap-token"} if place == 0 else {"meshkit-replication-token"}
     tokens = {f"meshkit-{name}-token" for name in ("agent", "dns", "mesh-gateway")}
-    assert mounted == (shared | own | tokens if chart == "consul" else {"meshkit-ca", "meshkit-probe-token"})
+    of_probe = {"meshkit-ca", "meshkit-probe-token"}
+    if chart == "mesh-probe":
+        of_probe.add("meshkit-mesh-gateway-token")  # for the keeper
+    assert mounted == (shared | own | tokens if chart == "consul" else of_probe)
 
 
 def test_readiness_probes_use_envoy_and_consul_leader() -> None:
@@ -84,7 +87,7 @@ def test_readiness_probes_use_envoy_and_consul_leader() -> None:
         name: container["readinessProbe"]
         for chart in NAMES
         for name, container in containers(render(chart, meshkit_values(chart)))
-        if "readinessProbe" in container
+        if "readinessProbe" in container and container["name"] != "keeper"  # no request waits for the keeper
     }
 
     assert {name: probe["httpGet"]["path"] for name, probe in ready.items()} == {

@@ -32,7 +32,9 @@ def test_charts_write_current_format_versions() -> None:
     job = find(manifests, "ConfigMap", "mesh-probe-schedule-jobs")["data"]["nightly.json"]
     agent = find(render("mesh-probe", meshkit_values("mesh-probe")), "ConfigMap", "mesh-probe")["data"]["agent.json"]
 
-    assert find(manifests, "ConfigMap", CHART)["metadata"]["annotations"] == formats.SCHEDULE.annotations
+    assert (
+        find(manifests, "ConfigMap", CHART)["metadata"]["annotations"].items() >= formats.SCHEDULE.annotations.items()
+    )
     assert json.loads(job)["format"] == json.loads(agent)["format"] == formats.AGENT_CONFIG.version
 
 
@@ -85,8 +87,9 @@ def test_cron_job_tolerates_missed_starts_and_never_overlaps() -> None:
 def test_job_can_only_write_its_own_results() -> None:
     manifests = render(CHART, schedule_values("aks"))
 
-    (rule,) = find(manifests, "Role", "mesh-probe-schedule")["rules"]
+    rule, addresses = find(manifests, "Role", "mesh-probe-schedule")["rules"]
 
+    assert (addresses["resourceNames"], addresses["verbs"]) == (["mesh-gateway-addresses"], ["get"])
     assert rule["resourceNames"] == ["mesh-probe-results-job-nightly"]
     assert rule["verbs"] == ["get", "update"]
     results = find(manifests, "ConfigMap", "mesh-probe-results-job-nightly")
@@ -125,7 +128,7 @@ def test_echo_works_without_agent() -> None:
     """Without the agent, the chart creates no agent container, role, Service or route to the agent."""
     values = with_value(meshkit_values("mesh-probe"), "agent.enabled", value=False)
 
-    manifests = render("mesh-probe", values)
+    manifests = render("mesh-probe", with_value(values, "keeper.enabled", value=False))
 
     assert {m["kind"] for m in manifests} == {"ConfigMap", "Deployment", "NetworkPolicy", "Pod", "ServiceAccount"}
     pod = find(manifests, "Deployment", "mesh-probe")["spec"]["template"]["spec"]

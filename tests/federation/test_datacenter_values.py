@@ -122,11 +122,12 @@ def test_only_primary_has_management_token() -> None:
 
 def test_only_secondaries_have_primary_gateways() -> None:
     # If the primary had primary gateways, components of the official chart would log in to the wrong datacenter.
-    assert rendered(FEDERATION.primary)["global"]["federation"] == {"enabled": True}
+    assert rendered(FEDERATION.primary)["global"]["federation"] == {"enabled": True, "primaryRelay": False}
     assert rendered(FEDERATION.secondaries[0])["global"]["federation"] == {
         "enabled": True,
         "primaryDatacenter": "aks",
         "primaryGateways": ["203.0.113.1:443"],
+        "primaryRelay": True,
     }
 
 
