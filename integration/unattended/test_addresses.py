@@ -5,7 +5,7 @@ import os
 from itertools import permutations
 
 import pytest
-from federation.mesh import NAMESPACE, Mesh, wait_for, writes
+from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.kubernetes import load_balancer_address
@@ -93,9 +93,15 @@ def list_problems(mesh, name):
     return [line.partition("{")[0] for line in lines if "gateway" in line and line.endswith("} 1")]
 
 
+def can_call(mesh, source, target):
+    """Send a request with a deadline, because one that starts during the outage may never end."""
+    url = f"http://127.0.0.1:{mesh.upstream(source, target)}/"
+    return target in mesh.execute(source, PROBE, "busybox", "timeout", "10", *REQUEST, url, check=False)
+
+
 def wait_for_requests(mesh):
     pairs = list(permutations(mesh.names))
-    wait_for(lambda: all(mesh.request(source, target) == target for source, target in pairs), "requests")
+    wait_for(lambda: all(can_call(mesh, source, target) for source, target in pairs), "requests")
 
 
 def is_healed(result):
