@@ -76,6 +76,10 @@ def trace(store, namespace):
     return json.loads(store.lab.meshkit("trace", *ends, "-o", "json", check=False).stdout)
 
 
+def list_codes(found):
+    return [each["code"] for each in (found["cause"], *found["other_findings"]) if each]
+
+
 def wait_for_health(store):
     wait_for(lambda: can_call(store, store.far, SERVING), "calls from the primary")
     wait_for(lambda: trace(store, CALLING)["verdict"] == "healthy", "a healthy trace")
@@ -141,7 +145,7 @@ def test_token_may_register_only_its_own_entry_and_does_so(store):
 def test_deleted_objects_are_reported_until_they_return(store):
     names = (f"secret/{PROXY}", f"secret/{CACHE}", f"configmap/{PROXY}", f"configmap/{RULES}")
     restores = [delete(store, store.near, SERVING, name) for name in names]
-    wait_for(lambda: str(trace(store, SERVING)).count("'proxies_object_missing'") == len(names), "all reports")
+    wait_for(lambda: list_codes(trace(store, SERVING)).count("proxies_object_missing") == len(names), "all reports")
     assert_local_calls(store)
     for restore in restores:
         restore()
