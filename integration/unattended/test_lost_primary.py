@@ -42,7 +42,7 @@ def store(unfederated):
     for name, more in (("web", others), ("redis", ()), ("etcd", ())):
         made.lab.meshkit("expose", f"{near}/{SERVING}/{name}", "--as", f"{name}-mesh", "--to", near, *more)
     yield made
-    made.lab.meshkit("lab", "start", far, check=False)  # after a failed test
+    scale_primary(made, 1)  # after a failed test
     made.remove()
 
 
@@ -91,6 +91,15 @@ def scale(store, namespace, replicas):
         store.kubectl(store.near, namespace, "rollout", "status", DEPLOYMENT, "--timeout=5m")
     else:
         wait_for(lambda: not store.kubectl(store.near, namespace, "get", "pods", "-l", SELECTOR), "the proxies' end")
+
+
+def scale_primary(store, replicas):
+    """Stop or start the primary's server. The lab can't stop the only node of a cluster."""
+    store.kubectl(store.far, "consul", "scale", "statefulset/consul-server", f"--replicas={replicas}")
+    if replicas:
+        store.kubectl(store.far, "consul", "rollout", "status", "statefulset/consul-server")
+    else:
+        wait_for(lambda: "consul-server-0" not in store.kubectl(store.far, "consul", "get", "pods"), "the server's end")
 
 
 def delete(store, datacenter, namespace, name):
@@ -179,7 +188,7 @@ def test_cache_follows_new_mesh_ca(store):
 
 
 def test_new_proxies_serve_without_primary(store):
-    store.lab.meshkit("lab", "stop", store.far)
+    scale_primary(store, 0)
     store.lab.delete_pods(store.near, "consul", "consul-server-0")
     store.kubectl(store.near, "consul", "rollout", "status", "statefulset/consul-server")
     for replicas in (0, 2):
@@ -221,9 +230,8 @@ def test_new_proxies_serve_own_namespace_with_expired_certificate_and_no_consul(
 
 
 def test_proxies_recover_when_primary_returns(store):
-    store.lab.meshkit("lab", "start", store.far)
+    scale_primary(store, 1)
     wait_for(lambda: can_call(store, store.near, CALLING), "calls from another namespace")
-    store.kubectl(store.far, SERVING, "wait", "pod/servers", "--for=condition=Ready", "--timeout=5m")
     wait_for_health(store)
     assert read_cache(store).trust_domain != TRUST_DOMAIN
 
