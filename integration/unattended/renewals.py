@@ -76,7 +76,8 @@ class Renewals:
         found = []
         for kind, side in sorted(self._readers):
             ages = [later - earlier for earlier, later in pairwise(sorted(self._seen[kind, side]))]
-            due = {"due": sum(age >= DUE_S for age in ages)} if kind in LEAVES else {}
+            # The first certificate can have the ordinary lifetime.
+            due = {"due": sum(age >= DUE_S for age in ages[1:])} if kind in LEAVES else {}
             found.append({"kind": kind, "side": side, "renewals": len(ages), **due})
         return found
 

@@ -10,6 +10,7 @@ from unattended.world import SIDES, get_local_route
 
 from meshkit.redaction.messages import shorten
 
+INTERRUPTED = "the step was interrupted"
 POLL_S = 3
 NOTICED_S = 10
 """The time that tasks and probes need to notice a fault. Before that, their results say nothing about a recovery."""
@@ -48,6 +49,7 @@ class StepRunner:
         """Run a step and return its result. Errors become problems of the result."""
         limit_s = max(each.kind.limit_s for each in step)
         result = Result(describe(step), [each.name for each in step], limit_s, began=time.time())
+        result.problems.append(INTERRUPTED)
         self.results.append(result)
         with ThreadPoolExecutor() as pool:
             futures = [pool.submit(each.run, self._world) for each in step]
@@ -63,6 +65,7 @@ class StepRunner:
             self._evaluate_requests(step, result, fault_end)
         except Exception as error:  # noqa: BLE001 - the other steps must still run
             result.problems.append(describe_error(error))
+        result.problems.remove(INTERRUPTED)
         return result
 
     def _wait_for_alert(self, event, result, fault_end):
