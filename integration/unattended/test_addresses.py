@@ -1,4 +1,4 @@
-"""Give the gateways other addresses. The tests build on each other, and only the last one repairs with a command."""
+"""Give the gateways other addresses. The tests build on each other, and only one of them repairs with a command."""
 
 import json
 import os
@@ -197,16 +197,6 @@ def test_recreated_local_service_is_registered(mesh):
     wait_for_requests(mesh)
 
 
-def test_secondary_without_data_finds_the_moved_primary(mesh):
-    primary, name = mesh.names
-    mesh.kubectl(name, "delete", "pvc", "-l", "component=server", "--wait=false")
-    mesh.lab.delete_pods(name, NAMESPACE, "consul-server-0")
-    wait_for(lambda: bool(read_entry(mesh, name)), "the gateway's entry")
-    assert read_entry(mesh, name)["TaggedAddresses"]["wan"]["Address"] == read_address(mesh, name)
-    path = f"/v1/catalog/services?dc={name}"
-    wait_for(lambda: "mesh-gateway" in call_consul(mesh, primary, "GET", path), "requests between the servers")
-
-
 def test_two_new_addresses_are_reported_and_federate_repairs_them(mesh):
     move(mesh, 60, *mesh.names)
     wait_for(lambda: "meshkit_gateway_address_outdated" in list_problems(mesh, mesh.names[1]), "the alert's metric")
@@ -215,3 +205,16 @@ def test_two_new_addresses_are_reported_and_federate_repairs_them(mesh):
     wait_for_requests(mesh)
     wait_for(lambda: not any(list_problems(mesh, name) for name in mesh.names), "metrics without problems")
     assert writes(mesh.federate("--dry-run")) == []
+
+
+def test_secondary_without_data_finds_the_moved_primary(mesh):
+    """This test is the last one, because Consul ignores a new address of the secondary for the next 10 minutes."""
+    primary, name = mesh.names
+    move(mesh, 70, primary)
+    wait_for_requests(mesh)
+    mesh.kubectl(name, "delete", "pvc", "-l", "component=server", "--wait=false")
+    mesh.lab.delete_pods(name, NAMESPACE, "consul-server-0")
+    wait_for(lambda: bool(read_entry(mesh, name)), "the gateway's entry")
+    assert read_entry(mesh, name)["TaggedAddresses"]["wan"]["Address"] == read_address(mesh, name)
+    path = f"/v1/catalog/services?dc={name}"
+    wait_for(lambda: "mesh-gateway" in call_consul(mesh, primary, "GET", path), "requests between the servers")
