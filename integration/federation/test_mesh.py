@@ -216,6 +216,8 @@ def versions(mesh: Mesh) -> dict[str, str]:
         for item in mesh.lab.get(context, "-n", "consul", kinds)["items"]:
             if item["metadata"]["name"].startswith("mesh-probe-results-"):
                 continue  # agents may still store the results of an earlier module's schedule
+            if (item["kind"], item["metadata"]["name"]) == ("ConfigMap", "mesh-gateway-addresses"):
+                continue  # a new keeper may still store the addresses
             if item["kind"] not in ("StatefulSet", "Deployment", "PodDisruptionBudget"):  # their status changes
                 found[f"{context}/{item['kind']}/{item['metadata']['name']}"] = item["metadata"]["resourceVersion"]
             else:

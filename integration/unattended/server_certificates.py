@@ -36,7 +36,7 @@ def connect(mesh: Mesh) -> Iterator[Context]:
 def shorten(mesh: Mesh, *, lifetime_s: float, duration_s: float) -> None:
     """Rotate to certificates with this lifetime, which the keepers renew after each third of it for the duration.
 
-    The kubelet needs up to 90 s to update a file, so use at least 240 s. ``federate`` issues ordinary ones again.
+    The kubelet needs up to 90 s to update a file, so use at least 240 s.
     """
     short = replace(
         profiles.load("server"),

@@ -208,7 +208,7 @@ def test_two_new_addresses_are_reported_and_federate_repairs_them(mesh):
 
 
 def test_secondary_without_data_finds_the_moved_primary(mesh):
-    """This test is the last one, because Consul ignores a new address of the secondary for the next 10 minutes."""
+    """This test is the last one, because the primary then ignores new addresses of the secondary."""
     primary, name = mesh.names
     move(mesh, 70, primary)
     wait_for_requests(mesh)

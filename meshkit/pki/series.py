@@ -50,10 +50,12 @@ class Series:
 
     def find_end(self, ca: str, now: datetime) -> datetime | None:
         """Return until when certificates of these CAs follow each other without a gap, or None if none is valid now."""
+        if not self.pairs or not inspect.is_issued_by(self.pairs[-1][0], ca):  # one CA signs a whole series
+            return None
         end = now
         for pem, _ in self.pairs:
             info = inspect.inspect(pem)
-            if info.not_before <= end and inspect.is_issued_by(pem, ca):
+            if info.not_before <= end:
                 end = max(end, info.not_after)
         return end if end > now else None
 

@@ -1,6 +1,10 @@
 """Test which certificate the keeper installs. Time passes by issuing the certificates in the past."""
 
 import copy
+import socket
+import ssl
+import threading
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -9,6 +13,7 @@ from meshkit.consul import names
 from meshkit.federation import manifests
 from meshkit.keeper.pod import main
 from meshkit.keeper.pod.certificates import read_validity
+from meshkit.keeper.pod.expiries import ServedCertificates
 from meshkit.keeper.pod.renewal import Renewal
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Runner, format_metrics
@@ -78,6 +83,13 @@ def test_keeper_installs_newest_certificate_a_day_after_its_start(days, number):
     assert cluster.is_ready()
 
 
+def test_ending_certificate_does_not_wait_for_successor_to_settle():
+    cluster = Cluster(364.5)
+    _, newer = issue(0, authority=cluster.authority)
+    cluster.put(manifests.create_future_secret(AKS, newer))
+    assert cluster.renew() == newer.pairs[0][0]
+
+
 def test_newer_certificate_of_a_command_stays():
     cluster = Cluster(200)
     _, newer = issue(0, authority=cluster.authority)
@@ -136,6 +148,26 @@ def test_refused_write_is_found_before_renewal_and_logged_without_key(capsys):
     cluster.refusal = None
     cluster.renew()
     assert cluster.is_ready()
+
+
+@pytest.mark.parametrize(("days", "status"), [(200, 200), (300, 503), (400, 503)])
+def test_server_that_keeps_old_certificate_is_reported(days, status, tmp_path):
+    pem, key = issue(days)[1].pairs[0]
+    (tmp_path / "server.pem").write_text(pem + key.reveal())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.pem")
+
+    def serve():
+        with suppress(OSError):  # the keeper doesn't wait for session tickets
+            listener.accept()[0].close()
+
+    with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        keeper = Runner(ServedCertificates(*listener.getsockname()))
+        keeper.run_once()
+
+    assert f" {inspect.inspect(pem).not_after.timestamp()}\n" in format_metrics("aks", [keeper])
+    assert main.create_readiness_page([keeper]).status == status
 
 
 @pytest.mark.parametrize("year", [2026, 2045, 2070])

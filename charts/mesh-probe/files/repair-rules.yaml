@@ -20,4 +20,5 @@ groups:
           summary: "Consul's catalog in {{ $labels.src_cluster }} lacks the mesh probe"
           description: >-
             The servers may have lost their volumes, and with them the entries of your own services.
+            If so, restart the servers of the other datacenters, which would miss a new address of this gateway.
             To register meshkit's pods again, run: meshkit federate

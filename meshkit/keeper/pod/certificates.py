@@ -11,6 +11,9 @@ from datetime import datetime
 
 from meshkit.pods.inside import client
 
+OVERDUE_SHARE = 1 / 4
+"""The remaining share of a certificate's lifetime at which a server has missed two renewals."""
+
 LONG_FORM = 0x80
 VALIDITY_FIELD = 4
 """The place of ``validity`` in the ``TBSCertificate`` of version 3 (RFC 5280, section 4.1)."""
@@ -27,6 +30,10 @@ class Validity:
     def lifetime_s(self) -> float:
         """Return the seconds from the start to the end."""
         return self.end - self.start
+
+    def is_overdue(self, now: float) -> bool:
+        """Return whether the certificate should have been replaced long ago."""
+        return self.end - now < self.lifetime_s * OVERDUE_SHARE
 
 
 @dataclass(frozen=True)

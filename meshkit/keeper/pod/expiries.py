@@ -15,8 +15,6 @@ from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.prometheus import MetricFamily
 
 TIMEOUT_S = 3.0
-OVERDUE_SHARE = 1 / 4
-"""The remaining share of a certificate's lifetime at which a server has missed two renewals."""
 
 
 class ServedCertificates:
@@ -38,7 +36,7 @@ class ServedCertificates:
             "First end of a certificate that a running Consul server presents.",
             first.end,
         )
-        if first.end - time.time() < first.lifetime_s * OVERDUE_SHARE:
+        if first.is_overdue(time.time()):
             end = time.strftime("%Y-%m-%d", time.gmtime(first.end))
             raise ProgramError(f"a Consul server still uses a certificate that is valid only until {end}")
 

@@ -98,8 +98,10 @@ class Renewal:
 def choose(current: KeyPair | None, usable: Sequence[KeyPair], now: float) -> KeyPair | None:
     """Return the certificate that the servers should use. Pass only certificates that clients accept now."""
     settled = [pair for pair in usable if now >= pair.validity.start + pair.validity.lifetime_s * SETTLING_SHARE]
-    candidates = [current, *settled] if current else settled
-    return max(candidates or usable, key=lambda pair: pair.validity.start, default=None)
+    kept = [current] if current else []
+    preferred = [pair for pair in (*kept, *settled) if not pair.validity.is_overdue(now)]
+    candidates = preferred or [*kept, *usable]
+    return max(candidates, key=lambda pair: (pair.validity.end, pair.validity.start), default=None)
 
 
 def _read_pairs(secret: Object) -> list[KeyPair]:
