@@ -98,7 +98,9 @@ def _describe_link(link: LinkState) -> str:
 
 
 def remarks(seen: FederationState) -> Iterator[str]:
-    """Yield lines with the problems, the versions that differ, and the verdict."""
+    """Yield lines with the deadline, the problems, the versions that differ, and the verdict."""
+    if seen.deadline and seen.deadline.at > seen.seen_at:
+        yield describe_deadline(seen.deadline)
     yield from describe_problems(seen.problems)
     yield from _describe_versions(seen)
     if seen.unfinished_rotations:
@@ -106,8 +108,6 @@ def remarks(seen: FederationState) -> Iterator[str]:
         yield f"! a rotation is unfinished, so old secrets can still be valid. To finish it, run: {command}"
     if len(seen.links) > MAX_LINKS:
         yield f"{sum(link.healthy for link in seen.links):,} of {len(seen.links):,} links are healthy"
-    if seen.deadline and seen.deadline.at > seen.seen_at:
-        yield describe_deadline(seen.deadline)
     subject = f"federation {seen.federation} is" if seen.federation else "the clusters are"
     yield f"examined {seen.examined}"
     yield f"{subject} {_get_verdict(seen)}"

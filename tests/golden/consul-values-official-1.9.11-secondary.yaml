@@ -42,7 +42,8 @@ server:
     limits:
       cpu: null
   nodeSelector: 'kubernetes.io/os: linux'
-  extraConfig: '{"disable_update_check": true, "retry_interval_wan": "3s"}'
+  extraConfig: '{"disable_update_check": true, "retry_interval_wan": "3s", "auto_reload_config":
+    true}'
   extraContainers:
   - name: shutdown-delay
     image: hashicorp/consul:1.22.7

@@ -23,6 +23,7 @@ global:
       secretKey: token
   federation:
     enabled: true
+    primaryRelay: false
 server:
   replicas: 3
   serverCert:
@@ -35,6 +36,7 @@ meshGateway:
     source: Static
     static: 203.0.113.1
     port: 443
+    followService: true
   aclToken:
     secretName: meshkit-mesh-gateway-token
     secretKey: token

@@ -26,6 +26,7 @@ global:
     primaryDatacenter: aks
     primaryGateways:
     - 203.0.113.1:443
+    primaryRelay: true
 server:
   replicas: 3
   serverCert:
@@ -38,6 +39,7 @@ meshGateway:
     source: Static
     static: gateway.eks.example
     port: 443
+    followService: true
   aclToken:
     secretName: meshkit-mesh-gateway-token
     secretKey: token

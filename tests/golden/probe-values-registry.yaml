@@ -22,3 +22,12 @@ upstreams:
 agent:
   archive: mesh-probe-agent-0123456789ab
   federation: mesh
+keeper:
+  archive: ''
+  primary: aks
+  gateway:
+    followService: true
+    registers: true
+    aclToken:
+      secretName: meshkit-mesh-gateway-token
+      secretKey: token

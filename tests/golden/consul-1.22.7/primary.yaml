@@ -188,6 +188,9 @@ data:
     }
   spare.json: '{"Address":"@LAN_ADDRESS@","Node":"consul-mesh-gateway","Service":{"ID":"spare-@NUMBER@","Kind":"ingress-gateway","Port":443,"Service":"mesh-gateway"}}'
   spare-entries: "6"
+  # For meshkit's keeper, which also reads the keys above.
+  follow-service: "true"
+  primary-gateways: ""
   gateway.sh: SCRIPT
   drain.sh: SCRIPT
   limits.sh: SCRIPT
@@ -492,6 +495,7 @@ spec:
             limits: {memory: 256Mi}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            - {name: addresses, mountPath: /addresses, readOnly: true}
             - {name: envoy, mountPath: /envoy}
             - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
             - {name: token, mountPath: /secrets/token, readOnly: true}
@@ -652,6 +656,8 @@ spec:
       volumes:
         - name: config
           configMap: {name: consul-mesh-gateway}
+        - name: addresses
+          configMap: {name: mesh-gateway-addresses, optional: true}
         - name: envoy
           emptyDir: {medium: Memory, sizeLimit: 4Mi}
         - name: tmp

@@ -352,6 +352,44 @@ data:
       "source": "aks"
     }
 ---
+# Source: mesh-probe/templates/keeper-gateway.yaml
+# The ConfigMap has no data, so that neither Helm nor GitOps changes what the keeper writes.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+  name: mesh-gateway-addresses
+  namespace: consul
+---
+# Source: mesh-probe/templates/keeper-gateway.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+  name: mesh-gateway-addresses
+  namespace: consul
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [mesh-gateway-addresses]
+    verbs: [get, update]
+  - apiGroups: [""]
+    resources: [services]
+    resourceNames: [meshkit-mesh-gateway]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [configmaps, services]
+    resourceNames: [consul-mesh-gateway]
+    verbs: [get]
+---
 # Source: mesh-probe/templates/keeper.yaml
 # The keeper can't re-create a deleted Secret, because "create" would give it the token of any service account.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -419,6 +457,21 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [list]
+---
+# Source: mesh-probe/templates/keeper-gateway.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  labels:
+    app: mesh-keeper
+    chart: mesh-probe-0.3.0
+    heritage: Helm
+    release: mesh-probe
+  name: mesh-gateway-addresses
+  namespace: consul
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: mesh-gateway-addresses}
+subjects:
+  - {kind: ServiceAccount, name: mesh-keeper, namespace: consul}
 ---
 # Source: mesh-probe/templates/keeper.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -660,7 +713,8 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              # A re-created service account invalidates the token, so use the shortest lifetime.
+              - serviceAccountToken: {path: token, expirationSeconds: 600}
               - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
 ---
 # Source: mesh-probe/templates/keeper.yaml
@@ -690,7 +744,7 @@ spec:
       annotations:
         consul.hashicorp.com/connect-inject: "false"
         linkerd.io/inject: "disabled"
-        meshkit.dev/program: mesh-keeper-53c0fe909003
+        meshkit.dev/program: mesh-keeper-0123456789ab
         prometheus.io/scrape: "true"
         prometheus.io/port: "9100"
     spec:
@@ -700,6 +754,10 @@ spec:
       enableServiceLinks: false
       nodeSelector:
         kubernetes.io/os: linux
+      # Leave a lost node after 30 s instead of 5 minutes. Kubernetes uses a taint's first toleration, so yours come first.
+      tolerations:
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
       securityContext:
         runAsNonRoot: true
         runAsUser: 100
@@ -711,7 +769,7 @@ spec:
         - name: keeper
           image: docker.io/library/python:3.13.15-slim-trixie
           imagePullPolicy: IfNotPresent
-          command: [python3, /keeper/keeper.zip, "{\"datacenter\":\"aks\",\"namespace\":\"consul\",\"primary\":\"aks\"}"]
+          command: [python3, /keeper/keeper.zip, "{\"datacenter\":\"aks\",\"follows_service\":true,\"namespace\":\"consul\",\"primary\":\"aks\",\"registers_gateway\":true}"]
           ports:
             - {name: metrics, containerPort: 9100}
           readinessProbe:
@@ -739,16 +797,24 @@ spec:
           volumeMounts:
             - {name: keeper, mountPath: /keeper, readOnly: true}
             - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
+            - {name: gateway-token, mountPath: /secrets/gateway, readOnly: true}
             - {name: api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
             - {name: tmp, mountPath: /tmp}
       volumes:
         - name: keeper
-          configMap: {name: mesh-keeper-53c0fe909003}
+          configMap: {name: mesh-keeper-0123456789ab}
         - name: ca
           secret:
             secretName: meshkit-ca
             defaultMode: 0440
             items: [{key: tls.crt, path: ca.crt}]
+        - name: gateway-token
+          secret:
+            secretName: meshkit-mesh-gateway-token
+            # The renewal of certificates needs no token.
+            optional: true
+            defaultMode: 0440
+            items: [{key: token, path: value}]
         - name: api
           projected:
             defaultMode: 0440

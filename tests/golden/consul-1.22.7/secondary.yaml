@@ -233,6 +233,9 @@ data:
     }
   spare.json: '{"Address":"@LAN_ADDRESS@","Node":"consul-mesh-gateway","Service":{"ID":"spare-@NUMBER@","Kind":"ingress-gateway","Port":443,"Service":"mesh-gateway"}}'
   spare-entries: "24"
+  # For meshkit's keeper, which also reads the keys above.
+  follow-service: "true"
+  primary-gateways: "192.0.2.1:443"
   gateway.sh: SCRIPT
   drain.sh: SCRIPT
   limits.sh: SCRIPT
@@ -298,7 +301,8 @@ data:
       },
       "primary_datacenter": "aks",
       "primary_gateways": [
-        "192.0.2.1:443"
+        "192.0.2.1:443",
+        "consul-primary-relay.consul.svc:8443"
       ],
       "primary_gateways_interval": "1s",
       "recursors": [],
@@ -374,6 +378,27 @@ spec:
     - {name: https, port: 8501, targetPort: 8501}
     - {name: grpc-tls, port: 8503, targetPort: 8503}
     - {name: serfwan-udp, port: 8302, targetPort: 8302, protocol: UDP}
+---
+# Source: consul/templates/services.yaml
+# The keeper is from the chart mesh-probe. Until it runs, this Service refuses connections, which is faster than a failing
+# DNS query.
+apiVersion: v1
+kind: Service
+metadata:
+  name: consul-primary-relay
+  namespace: consul
+  labels:
+    app: consul
+    component: primary-relay
+    release: consul
+    chart: consul-0.3.0
+    heritage: Helm
+spec:
+  selector: {app: mesh-keeper}
+  # The keeper's readiness is about certificates.
+  publishNotReadyAddresses: true
+  ports:
+    - {name: relay, port: 8443, targetPort: 8443}
 ---
 # Source: consul/templates/services.yaml
 apiVersion: v1
@@ -536,6 +561,7 @@ spec:
             limits: {memory: 256Mi}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            - {name: addresses, mountPath: /addresses, readOnly: true}
             - {name: envoy, mountPath: /envoy}
             - {name: ca, mountPath: /consul/tls/ca, readOnly: true}
             - {name: token, mountPath: /secrets/token, readOnly: true}
@@ -696,6 +722,8 @@ spec:
       volumes:
         - name: config
           configMap: {name: consul-mesh-gateway}
+        - name: addresses
+          configMap: {name: mesh-gateway-addresses, optional: true}
         - name: envoy
           emptyDir: {medium: Memory, sizeLimit: 4Mi}
         - name: tmp
