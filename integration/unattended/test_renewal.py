@@ -83,7 +83,7 @@ def test_keeper_may_update_only_server_certificate(mesh):
 def test_status_names_earlier_day_while_keeper_lacks_rights(mesh, tree):
     day = mesh.status()["deadline"]["at"]
     mesh.kubectl(mesh.names[1], "delete", "rolebinding", names.KEEPER)
-    mesh.kubectl(mesh.names[1], "wait", f"deploy/{names.KEEPER}", "--for=condition=Available=False", "--timeout=5m")
+    mesh.kubectl(mesh.names[1], "wait", "pod", f"-lapp={names.KEEPER}", "--for=condition=Ready=False", "--timeout=5m")
     status = mesh.status()
     assert int(day[:4]) - int(status["deadline"]["at"][:4]) >= 4
     assert "renewal_stopped" in {problem["code"] for problem in status["problems"]}

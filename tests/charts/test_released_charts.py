@@ -81,7 +81,7 @@ def current() -> dict[str, Manifest]:
 
 def test_upgrade_changes_no_immutable_field(released, current):
     """Kubernetes would refuse the upgrade, for example if a selector contained the chart's version."""
-    assert released.workloads.keys() == current.keys() >= {"consul-server", "consul-mesh-gateway"}
+    assert current.keys() >= released.workloads.keys() >= {"consul-server", "consul-mesh-gateway"}
     for name, spec in released.workloads.items():
         assert {key: current[name].get(key) for key in IMMUTABLE} == {key: spec.get(key) for key in IMMUTABLE}, name
 

@@ -24,6 +24,7 @@ from meshkit.model.federation import (
     ServiceFailover,
 )
 from meshkit.model.nodes import Crowding, LostNode
+from meshkit.model.renewal import Deadline, RenewalState
 from meshkit.trace.mesh.causes import MESH_CAUSES
 
 CHECKS = {c.code: c for c in FEDERATION_CHECKS}
@@ -59,6 +60,15 @@ def with_certificate(state: FederationState, place: int, **changes: Any) -> Fede
     certificates = list(state.datacenters[1].certificates)
     certificates[place] = replace(certificates[place], **changes)
     return with_eks(state, certificates=tuple(certificates))
+
+
+def with_deadline(state: FederationState, deadline: Deadline) -> FederationState:
+    """Return the federation with this deadline for all certificates."""
+    datacenters = (
+        replace(dc, renewal=RenewalState(deadline), consul=replace(dc.consul, ca_deadline=deadline))
+        for dc in state.datacenters
+    )
+    return replace(state, datacenters=tuple(datacenters))
 
 
 def verdict(state: FederationState, code: str) -> tuple[str, str]:
@@ -114,6 +124,16 @@ BROKEN = {
         lambda s: with_certificate(s, 1, not_before=START - timedelta(days=7), not_after=START + timedelta(days=3)),
         "warn",
         "eks: meshkit-server-cert expires on 2026-01-04 12:00 UTC",
+    ),
+    "renewal_stopped": (
+        lambda s: with_eks(s, renewal=RenewalState(keeper_problem="the keeper is not ready")),
+        "warn",
+        "eks: the keeper is not ready",
+    ),
+    "deadline_near": (
+        lambda s: with_deadline(s, Deadline(START + timedelta(days=3), "the CA", "meshkit rotate ca")),
+        "warn",
+        "the CA expires on 2026-01-04 12:00 UTC",
     ),
     "server_not_ready": (
         lambda s: with_eks(s, servers=(ServerState("consul-server-0", "", healthy=False),)),

@@ -59,7 +59,7 @@ def test_older_programs_are_named_but_healthy(cluster, meshkit):
 def test_command_in_status_updates_version_without_restarting_proxies(cluster, meshkit):
     template = cluster.find(PROXIES)["spec"]["template"]
     set_metadata(cluster, PROXIES, "annotations", VERSION, "0.1.9")
-    command = meshkit("status").out.partition("run: meshkit ")[2].splitlines()[0]
+    command = meshkit("status").out.partition("proxies, run: meshkit ")[2].splitlines()[0]
 
     result = meshkit(*command.split())
 

@@ -181,7 +181,8 @@ class FakeConsul:
             if policy["Name"] not in store.policies:
                 raise MeshkitError(f"consul: No such ACL policy with name {policy['Name']!r}", scope=self._datacenter)
         known = store.tokens.get(secret)
-        if known is None and accessor in (token["AccessorID"] for token in store.tokens.values()):
+        others = tuple(store.tokens.values())  # other threads add tokens
+        if known is None and accessor in (token["AccessorID"] for token in others):
             raise MeshkitError("consul: Invalid Token: AccessorID is already in use", scope=self._datacenter)
         store.tokens[secret] = {"AccessorID": known["AccessorID"] if known else accessor, **copied(body)}
 

@@ -35,6 +35,7 @@ OTHER_CUTS = {
     ): "an object's name",
     ("kubernetes.py", "re.sub('[^\\\\w.-]', '.', description)"): "a label that meshkit wrote",
     ("pki/authority.py", "content"): "it writes a PEM file",
+    ("pods/inside/client.py", "' '.join(text.split())"): "it has removed the request's only secret",
     ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",
     ("report/deployments.py", "started"): "a time",
     ("yaml/loader.py", "text"): "it detects the encoding",

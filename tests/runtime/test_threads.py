@@ -21,6 +21,7 @@ READ_RESULTS = {
     "runtime/threads.py": "the pool reads all futures",
     "backends/helm_command.py": "it reads its only future, and asyncio logs a task's unread exception",
     "fleet/lazy_values.py": "each caller reads the future",
+    "keeper/pod/gateway/moves.py": "it reads all results, and the first exception fails the task",
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
     "trace/exposed/collect/connect_program.py": "it reads all results, and the first exception ends the program",

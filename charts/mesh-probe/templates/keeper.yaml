@@ -40,6 +40,9 @@ kind: Deployment
 metadata: {{- include "keeper.metadata" . | nindent 2 }}
 spec:
   replicas: 1
+  # An update needs no room in a quota.
+  strategy:
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels: {app: mesh-keeper}
   template:

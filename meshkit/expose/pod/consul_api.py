@@ -11,7 +11,6 @@ from meshkit.pods.inside import client
 from meshkit.pods.inside.errors import StatusError
 
 TIMEOUT_S = 5.0
-MAX_REASON_LENGTH = 240
 
 
 class ConsulApi:
@@ -28,12 +27,10 @@ class ConsulApi:
         body = json.dumps(item) if item else None
         self._connection.request(method, path, body, {"X-Consul-Token": self._token})
         response = self._connection.getresponse()
-        text = response.read(client.LIMIT).decode(errors="replace")
+        content = response.read(client.LIMIT)
         if response.status == HTTPStatus.OK:
-            return json.loads(text)
-        if self._token:
-            text = text.replace(self._token, "TOKEN")
-        reason = " ".join(text.split())[:MAX_REASON_LENGTH]
+            return json.loads(content)
+        reason = client.format_reason(content, self._token)
         raise StatusError(f"HTTP {response.status} for {path.partition('?')[0]}: {reason}", response.status)
 
     def close(self) -> None:

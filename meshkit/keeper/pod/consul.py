@@ -11,8 +11,6 @@ from meshkit.keeper.pod.settings import Settings
 from meshkit.pods.inside import client
 from meshkit.pods.inside.errors import ProgramError, StatusError
 
-MAX_REASON = 200
-
 
 class ConsulClient:
     """A client that reads the CA and its token for each request, because rotations replace them."""
@@ -25,13 +23,14 @@ class ConsulClient:
         """Return the response's JSON. Raise StatusError if Consul refuses, or ProgramError."""
         try:
             trust = client.trust_ca(self._settings.ca_file, self._settings.server_name)
-            headers = {"X-Consul-Token": Path(self._token_file).read_text().strip()} if self._token_file else {}
+            token = Path(self._token_file).read_text().strip() if self._token_file else ""
         except OSError as error:
             raise ProgramError(f"can't read the CA or the token for Consul: {error}") from error
+        headers = {"X-Consul-Token": token} if token else {}
         body = None if item is None else json.dumps(item).encode()
         response = client.request(self._settings.consul_url + path, method, body=body, headers=headers, trust=trust)
         if response.status != HTTPStatus.OK:
-            reason = response.body[:MAX_REASON].decode(errors="replace")
+            reason = client.format_reason(response.body, token)
             raise StatusError(f"{method} {path}: HTTP {response.status} {reason}", response.status)
         try:
             return json.loads(response.body)

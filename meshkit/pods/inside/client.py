@@ -21,6 +21,8 @@ from meshkit.pods.inside.errors import ProgramError, StatusError
 LIMIT = 16 << 20
 """Maximum response size in bytes. Lists of ConfigMaps with results need several MiB."""
 
+MAX_REASON_LENGTH = 240
+
 
 class Response(NamedTuple):
     """The status and body of an HTTP response."""
@@ -129,6 +131,14 @@ def request(  # noqa: PLR0913, most are keyword-only
     if monotonic() >= until:  # the closed connection may look like the end of the body
         raise ProgramError(f"{method} {where.netloc}{where.path}: timed out")
     return Response(response.status, content)
+
+
+def format_reason(body: bytes, token: str) -> str:
+    """Return the start of a refusal's text on one line, without the request's token."""
+    text = body.decode(errors="replace")
+    if token:
+        text = text.replace(token, "TOKEN")
+    return " ".join(text.split())[:MAX_REASON_LENGTH]
 
 
 def _describe(error: Exception) -> str:

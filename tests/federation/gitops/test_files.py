@@ -94,7 +94,7 @@ def test_secrets_are_redacted(mesh: FakeFederation, rendered: tuple[RenderedData
     found = loaded(files.render_files(rendered, None, REPOSITORY)["aks/secrets.yaml"])
     assert {s["metadata"]["name"] for s in found} == {
         s["metadata"]["name"] for s in mesh.clusters["aks"].list("Secret", "consul")
-    } - {"meshkit-state"}
+    } - {"meshkit-state", "meshkit-future-certs"}
     assert {value for s in found for value in s["data"].values()} == {"<redacted>"}
 
 

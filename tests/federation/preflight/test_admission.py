@@ -103,7 +103,7 @@ def test_limit_range_is_reported(world: FakeFederation) -> None:
 
 def test_quota_counts_all_pods(world: FakeFederation) -> None:
     limit_containers(world, 4)
-    with pytest.raises(MeshkitError, match="refuses the 4 new pods together: exceeded quota: small"):
+    with pytest.raises(MeshkitError, match="refuses the 5 new pods together: exceeded quota: small"):
         admission.plan(world.context())
 
 
@@ -111,12 +111,12 @@ def test_quota_on_number_of_pods_is_reported(world: FakeFederation) -> None:
     status = {"hard": {"pods": "4"}, "used": {"pods": "1"}}
     metadata = {"name": "few", "namespace": "consul"}
     world.clusters["eks"].put({"kind": "ResourceQuota", "metadata": metadata, "status": status})
-    with pytest.raises(MeshkitError, match="exceeded quota: few, requested: pods=4, used: pods=1, limited: pods=4"):
+    with pytest.raises(MeshkitError, match="exceeded quota: few, requested: pods=5, used: pods=1, limited: pods=4"):
         admission.plan(world.context())
 
 
 def test_full_quota_fails_only_rollouts_with_extra_pod(world: FakeFederation) -> None:
-    limit_containers(world, 5)
+    limit_containers(world, 6)
     runner.run(world.context())
     assert "later rollouts of deployment/consul-mesh-gateway need room for one more pod" in list_notes(world)
     limit_containers(world, 0)

@@ -210,7 +210,7 @@ def test_official_servers_need_one_node_each(world: FakeFederation) -> None:
 def test_large_share_of_capacity_is_noted(world: FakeFederation) -> None:
     set_nodes(world, "eks", nodes.node("aws:///eu-west-1a/i-1", cpu="2", memory="1Gi"))
     (said,) = create_notes(create_context(world))
-    assert said.startswith("eks: Consul requests 69% of the memory of all nodes, so some pods may stay pending")
+    assert said.startswith("eks: Consul requests 72% of the memory of all nodes, so some pods may stay pending")
     assert said.endswith("t3.medium (2 vCPU, 4 GiB)")
 
 

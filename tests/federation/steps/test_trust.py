@@ -35,7 +35,7 @@ def list_secrets(mesh: FakeFederation, datacenter: str) -> set[str]:
 
 
 def test_only_primary_has_bootstrap_token(mesh: FakeFederation) -> None:
-    everywhere = {names.CA, names.SERVER_CERT, names.GOSSIP, "meshkit-state"} | {
+    everywhere = {names.CA, names.SERVER_CERT, names.FUTURE_CERTS, names.GOSSIP, "meshkit-state"} | {
         secret for name, secret in names.TOKENS.items() if name not in ("bootstrap", "replication")
     }
     assert list_secrets(mesh, "aks") == everywhere | {names.TOKENS["bootstrap"]}
@@ -50,7 +50,7 @@ def test_no_cluster_has_ca_key(mesh: FakeFederation) -> None:
             for data in secret["data"].values()
             if b"PRIVATE KEY" in base64.b64decode(data)
         ]
-        assert keys == [names.SERVER_CERT]
+        assert keys == [names.FUTURE_CERTS] * 14 + [names.SERVER_CERT]
     authority = (mesh.state.path / "authority.pem").read_text().partition("PRIVATE KEY-----\n")[2][:60]
     assert authority
     assert authority not in read_secret(mesh, "aks", names.SERVER_CERT, "tls.key")
@@ -89,8 +89,9 @@ def test_certificate_with_other_names_is_replaced(mesh: FakeFederation) -> None:
     other = mesh.state.server_certificate("aks")
     assert other
     mesh.state.save_server_certificate("eks", *other)
-    mesh.clusters["eks"].remove(Ref("Secret", names.SERVER_CERT, "consul"))
-    (change,) = trust.plan(mesh.context())
+    for name in (names.SERVER_CERT, names.FUTURE_CERTS):
+        mesh.clusters["eks"].remove(Ref("Secret", name, "consul"))
+    change, _ = trust.plan(mesh.context())
     assert (change.action, change.datacenter) == ("replace", "eks")
     assert change.why == "DNS names or IP addresses have changed"
     trust.act(mesh.context())
@@ -104,8 +105,8 @@ def test_certificate_has_names_from_values(mesh: FakeFederation) -> None:
         aks, eks = mesh.federation.datacenters
         eks = replace(eks, values={"global": {"tls": tls}})
         mesh.federation = replace(mesh.federation, datacenters=(aks, eks))
-        (change,) = (change for change in trust.plan(mesh.context()) if change.action == "replace")
-        assert (change.datacenter, change.why) == ("eks", "DNS names or IP addresses have changed")
+        replaced = [(each.datacenter, each.why) for each in trust.plan(mesh.context()) if each.action == "replace"]
+        assert replaced == [("eks", "DNS names or IP addresses have changed")] * 2  # also the future certificates
         trust.act(mesh.context())
         assert trust.plan(mesh.context()) == ()
         found = inspect.inspect(read_secret(mesh, "eks", names.SERVER_CERT, "tls.crt")).sans
@@ -188,4 +189,5 @@ def test_changed_layout_is_written_everywhere(mesh: FakeFederation) -> None:
         ("update", "ConfigMap meshkit-federation", "aks"),
         ("update", "ConfigMap meshkit-federation", "eks"),
         ("create", "server certificate", "gke"),
+        ("create", "future server certificates", "gke"),
     ]

@@ -730,6 +730,9 @@ metadata:
     release: mesh-probe
 spec:
   replicas: 1
+  # An update needs no room in a quota.
+  strategy:
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels: {app: mesh-keeper}
   template:

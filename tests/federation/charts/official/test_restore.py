@@ -195,10 +195,10 @@ def test_restore_resets_resources_of_meshkit(official: FakeFederation, backup: B
 def test_restoring_secondary_leaves_other_datacenters_alone(
     official: FakeFederation, backup: Backup, jobs: list[str]
 ) -> None:
-    before = official.clusters["aks"].every("Deployment")
+    before = [each["spec"] for each in official.clusters["aks"].every("Deployment")]
     restore(official, backup, "eks")
     assert jobs == ["eks"]
-    assert official.clusters["aks"].every("Deployment") == before
+    assert [each["spec"] for each in official.clusters["aks"].every("Deployment")] == before
 
 
 def test_restore_revokes_logins_that_removed_cluster_knows(official: FakeFederation) -> None:

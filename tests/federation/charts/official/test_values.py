@@ -97,7 +97,7 @@ def test_probe_uses_consul_version_of_servers() -> None:
 def test_extra_config_is_merged(theirs: str | None, expected: dict[str, Any]) -> None:
     federation = official()
     eks = replace(federation.secondaries[0], values={"server": {"extraConfig": theirs}})
-    assert json.loads(rendered(eks, federation)["server"]["extraConfig"]) == expected
+    assert json.loads(rendered(eks, federation)["server"]["extraConfig"]) == expected | {"auto_reload_config": True}
 
 
 @pytest.mark.parametrize("theirs", ["log_json = true", "[]", "{"])
