@@ -48,7 +48,7 @@ def test_quota_must_have_room_for_all_pods(unfederated: Mesh, target: str) -> No
     set_quota("6Gi")  # each gateway has a limit of 4Gi
     code, said = federate(unfederated, target)
     assert code != 0
-    assert f"{context}: namespace {target} refuses the 4 new pods together: exceeded quota: small" in said
+    assert f"{context}: namespace {target} refuses the 5 new pods together: exceeded quota: small" in said
     assert "describe resourcequota" in said
 
     set_quota("11Gi")
