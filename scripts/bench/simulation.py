@@ -31,9 +31,9 @@ from bench import api_objects, large_cluster
 from meshkit.backends.base.kube import Manifest
 from meshkit.backends.clock import SystemClock
 from meshkit.backends.kube_paths import build_path
-from meshkit.consul.names import GATEWAY, SERVERS, probe_service
+from meshkit.consul.names import GATEWAY, KEEPER, SERVERS, probe_service
 from meshkit.events import ignore
-from meshkit.federation import manifests
+from meshkit.federation import future_certificates, manifests
 from meshkit.federation.context import Context
 from meshkit.federation.install import releases
 from meshkit.federation.mesh_yaml.build import from_arguments
@@ -58,7 +58,13 @@ WEBSOCKET = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
 
 
 class _Empty:
-    """A cluster without objects."""
+    """A cluster that returns no objects, and records the applied ones."""
+
+    def __init__(self) -> None:
+        self.applied: list[Manifest] = []
+
+    def apply(self, manifest: Manifest) -> None:
+        self.applied.append(manifest)
 
     def get(self, _: object) -> None:
         return None
@@ -76,7 +82,7 @@ def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
     federation = from_arguments(names, chart="light", servers=1, gateways=1)
     state = State(federation.name)
     clock = SystemClock()
-    kube: Any = dict.fromkeys(names, _Empty())
+    kube: Any = {name: _Empty() for name in names}
     context = Context(
         federation=federation,
         state=state,
@@ -95,7 +101,13 @@ def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
     certificate, key = state.server_certificate(names[0]) or ("", None)
     pem = f"{certificate}{key.reveal() if key else ''}"
     clusters |= {name: _create_new_cluster(name) for name in NEW_CLUSTERS if large}
-    world = {"clusters": clusters, "addresses": addresses, "certificate": pem, "large": large}
+    world = {
+        "clusters": clusters,
+        "addresses": addresses,
+        "certificate": pem,
+        "ca": state.ca_certificate(),
+        "large": large,
+    }
     (folder / "world.json").write_text(json.dumps(world))
     return list(clusters)
 
@@ -118,13 +130,16 @@ def _create_cluster(context: Context, dc: Datacenter, addresses: dict[str, str])
     service["status"] = {"loadBalancer": {"ingress": [{"ip": addresses[dc.name]}]}}
     workloads = [
         {"kind": "Deployment", "metadata": {"name": GATEWAY}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
+        {"kind": "Deployment", "metadata": {"name": KEEPER}, "spec": {"replicas": 1}, "status": {"readyReplicas": 1}},
         _create_pod(f"{SERVERS}-0", {"app": "consul", "component": "server"}, "hashicorp/consul:1.22.7"),
         _create_pod(f"{PROBE_RELEASE}-0", {"app": "mesh-probe", "release": "mesh-probe"}, "python:3.13-slim"),
     ]
     specs = releases.create_consul_spec(context, dc, addresses), releases.create_probe_spec(context, dc)
     helm = [_create_release(spec.name, spec.mark) for spec in specs]
+    kube: Any = context.kube[dc.name]
+    future_certificates.replace(context, dc, context.clock.now())
     found = {}
-    for manifest in (*trust.create_manifests(context, dc), service, *workloads, *helm):
+    for manifest in (*trust.create_manifests(context, dc), *kube.applied, service, *workloads, *helm):
         name = manifest["metadata"]["name"]
         manifest["metadata"].setdefault("resourceVersion", "1")
         found[build_path(manifest["kind"], "" if manifest["kind"] == "Namespace" else dc.namespace, name)] = manifest
@@ -336,6 +351,7 @@ class ConsulServer(JsonHandler):
             "/v1/config/proxy-defaults": [{"Name": "global", "MeshGateway": {"Mode": "local"}}],
             "/v1/config/service-resolver": [],
             "/v1/config/service-defaults": [],
+            "/v1/connect/ca/roots": {"Roots": [{"Active": True, "RootCert": self.server.world["ca"]}]},
             "/v1/acl/replication": {"Enabled": True, "Running": True, "ReplicatedTokenIndex": 9},
             "/v1/catalog/services": {"consul": [], probe_service(datacenter): []},
         }
