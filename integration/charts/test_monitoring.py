@@ -47,9 +47,12 @@ def test_service_monitor_replaces_annotations() -> None:
     assert "prometheus.io/scrape" not in pod["annotations"]
 
 
-def test_only_proxies_have_pod_monitor_by_default() -> None:
-    (monitor,) = (each for each in render("mesh-probe", monitored()) if each["kind"] == "PodMonitor")
+def test_only_proxies_and_keeper_have_pod_monitors_by_default() -> None:
+    manifests = render("mesh-probe", monitored())
+    keeper = find(manifests, "PodMonitor", "mesh-keeper")
+    (monitor,) = (each for each in manifests if each["kind"] == "PodMonitor" and each != keeper)
 
+    assert keeper["spec"]["selector"] == {"matchLabels": {"app": "mesh-keeper"}}
     assert monitor["spec"] == {
         "namespaceSelector": {"any": True},
         "selector": {"matchLabels": PROXY_LABELS},
@@ -93,7 +96,11 @@ def test_rules_contain_thresholds_from_values() -> None:
     }
     files = (CHARTS / "mesh-probe" / "files").glob("*rules.yaml")
     assert len(rules) == sum(path.read_text().count("- alert: ") for path in files)
-    assert {rule["for"] for rule in rules.values()} == {"3s"}
+    assert {name: rule["for"] for name, rule in rules.items() if rule["for"] != "3s"} == {
+        "MeshGatewayAddressOutdated": "5m",
+        "MeshGatewayObjectMissing": "5m",
+        "MeshRenewalStopped": "1d",
+    }
     assert "[20s])) > 0.25" in rules["MeshProbeLoss"]["expr"]
     assert rules["MeshProbeSlow"]["expr"].endswith("> 0.12")
     assert "{{ $labels.src_cluster }}" in rules["MeshProbePairDown"]["annotations"]["summary"]
