@@ -8,7 +8,7 @@ from datetime import datetime
 from meshkit.backends.base.consul import Consul
 from meshkit.backends.base.kube import Kube, Ref
 from meshkit.consul import names
-from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.events import Note
 from meshkit.federation import future_certificates
 from meshkit.federation.context import Context
@@ -51,7 +51,11 @@ def read_renewal(kube: Kube, datacenter: Datacenter, now: datetime) -> RenewalSt
 
 def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
     """Return the end of the root CA of proxies and sidecars, or None if Consul has none yet."""
-    for root in consul.ca_roots().get("Roots") or ():
+    try:
+        roots = consul.ca_roots().get("Roots") or ()
+    except UnreachableError:  # also while a new secondary waits for the primary
+        return None
+    for root in roots:
         if root["Active"]:
             return Deadline(inspect.inspect(root["RootCert"]).not_after, "the mesh CA", "meshkit rotate mesh-ca")
     return None

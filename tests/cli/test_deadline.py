@@ -9,6 +9,7 @@ from cli.test_backup import lose_primary
 from fakes.federation import officially
 from meshkit.backends.base.kube import Ref
 from meshkit.consul import names
+from meshkit.errors import UnreachableError
 from meshkit.federation import future_certificates, manifests, runner, server_reload
 from meshkit.federation.backup import archive
 from meshkit.kubernetes import secret_text
@@ -72,6 +73,16 @@ def test_stopped_renewal_moves_day_until_federate_repairs_it(meshkit, mesh, dele
 def test_unreachable_cluster_leaves_day_unknown(meshkit, mesh):
     mesh.clusters["eks"].faults.unreachable = True
     assert json.loads(meshkit("status", "-o", "json").out)["deadline"] is None
+
+
+def test_missing_mesh_ca_hides_only_the_day(meshkit, mesh, monkeypatch):
+    def refuse(_):
+        raise UnreachableError("CA has not finished initializing")
+
+    monkeypatch.setattr(type(mesh.context().consul("eks")), "ca_roots", refuse)
+    status = json.loads(meshkit("status", "-o", "json").out)
+    assert status["deadline"] is None
+    assert [dc["error"] for dc in status["datacenters"]] == ["", ""]
 
 
 def test_federate_without_ca_key_works_and_names_earlier_day(meshkit, mesh):

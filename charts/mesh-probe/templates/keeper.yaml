@@ -1,5 +1,6 @@
 {{- if include "keeper.isEnabled" . }}
 {{- $port := include "probe.agentPort" . }}
+{{- $isMonitored := and .Values.agent.enabled .Values.monitoring.enabled }}
 {{- $monitor := .Values.monitoring.serviceMonitor }}
 {{- $settings := dict "datacenter" .Values.datacenter "primary" .Values.keeper.primary "namespace" .Release.Namespace }}
 {{- $gateway := .Values.keeper.gateway }}
@@ -54,7 +55,7 @@ spec:
         {{- . | nindent 8 }}
         {{- end }}
         meshkit.dev/program: {{ .Values.keeper.archive }}
-        {{- if and .Values.monitoring.enabled (not $monitor.enabled) }}
+        {{- if and $isMonitored (not $monitor.enabled) }}
         prometheus.io/scrape: "true"
         prometheus.io/port: {{ quote $port }}
         {{- end }}
@@ -140,11 +141,11 @@ spec:
             matchExpressions:
               - key: kubernetes.io/metadata.name
                 operator: In
-                values: {{ prepend (ternary .Values.monitoring.namespaces list .Values.monitoring.enabled | default list) "kube-system" | toJson }}
+                values: {{ prepend (ternary .Values.monitoring.namespaces list $isMonitored | default list) "kube-system" | toJson }}
       ports:
         - {port: {{ $port }}, protocol: TCP}
 {{- end }}
-{{- if and .Values.monitoring.enabled $monitor.enabled }}
+{{- if and $isMonitored $monitor.enabled }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
