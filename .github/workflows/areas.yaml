@@ -21,6 +21,7 @@ jobs:
           - --area laptop
           - --area expose
           - --area verdict
+          - --area unattended
           - --area databases
           - --area deploy
           - --area gitops
