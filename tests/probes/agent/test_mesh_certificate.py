@@ -152,7 +152,7 @@ def test_agent_gets_certificate_when_consul_is_available_again(
     kubernetes.schedule([wire | {"interval_s": 0.1, "timeout_s": 1.0, "expect": []}])
     with agent.running():
         until(lambda: agent.metric("meshkit_probes_total", 'reason="no_identity"'), "probes fail for want of it")
-        assert "503" in agent.ask("/health")["failures"]["identity"]
+        assert "503" in until(lambda: agent.ask("/health")["failures"].get("identity"), "the first request fails")
         consul.fault = healthy
         until(lambda: agent.metric("meshkit_tls_cert_not_after_timestamp_seconds", 'probe="identity"'), "it is fetched")
         until(lambda: _total(agent) > _total(agent, 'reason="no_identity"'), "probes present it")
