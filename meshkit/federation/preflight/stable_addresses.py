@@ -15,6 +15,7 @@ RESERVING_ANNOTATIONS = (
     "/azure-load-balancer-ipv4",
     "/load-balancer-ip-addresses",
     "/loadBalancerIPs",
+    "kube-vip.io/loadbalancerIPs",
     "lbipam.cilium.io/ips",
 )
 """The ends of the annotations that select an address on AKS and GKE, and with MetalLB, kube-vip and Cilium.

@@ -28,6 +28,8 @@ def test_one_note_names_the_datacenters_that_need_a_stable_address(world, chart,
         {"gateway_address": "mesh.example"},
         {"values": {"meshGateway": {"wanAddress": {"static": "mesh.example"}}}},
         {"gateway_annotations": {"service.beta.kubernetes.io/azure-pip-name": "mesh"}},
+        {"gateway_annotations": {"metallb.io/loadBalancerIPs": "192.0.2.1"}},
+        {"gateway_annotations": {"kube-vip.io/loadbalancerIPs": "192.0.2.1"}},
         {"platform": "lab"},
     ],
 )
