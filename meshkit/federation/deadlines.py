@@ -12,7 +12,7 @@ from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.events import Note
 from meshkit.federation import future_certificates
 from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import Call, call_each
+from meshkit.fleet.concurrent_calls import call_each, call_together
 from meshkit.fleet.pods import PodError
 from meshkit.kubernetes import get_value, kubectl, secret_text
 from meshkit.model.federation import Datacenter
@@ -23,23 +23,23 @@ KEEPER_START_S = 30.0
 """Seconds that ``federate`` waits for a keeper at its end. The mesh works without it, also without its image."""
 
 
-def read_renewal(kube: Kube, datacenter: Datacenter, now: datetime) -> RenewalState:
+def read_certificates(kube: Kube, datacenter: Datacenter) -> tuple[str, str]:
+    """Return the CAs and the server certificate in a cluster's Secrets as PEM. A missing Secret's text is empty."""
+    ca, server = call_each(
+        kube.get, [Ref("Secret", name, datacenter.namespace) for name in (names.CA, names.SERVER_CERT)]
+    )
+    return secret_text(ca, "tls.crt"), secret_text(server, "tls.crt")
+
+
+def read_renewal(kube: Kube, datacenter: Datacenter, ca: str, server: str, now: datetime) -> RenewalState:
     """Return when a datacenter's last usable server certificate ends. ``now`` is the cluster's time."""
-
-    def read_certificate(name: str) -> str:
-        return secret_text(kube.get(Ref("Secret", name, datacenter.namespace)), "tls.crt")
-
-    reads: list[Call] = [
-        lambda: read_certificate(names.CA),
-        lambda: read_certificate(names.SERVER_CERT),
-        lambda: future_certificates.read(kube, datacenter),
+    future_end, problem = call_together(
+        lambda: future_certificates.read_end(kube, datacenter, ca, now),
         lambda: _find_keeper_problem(kube, datacenter),
-    ]
-    ca, server, series, problem = call_each(lambda read: read(), reads)
+    )
     if not ca or not server:
         return RenewalState(keeper_problem=problem)
     end = inspect.inspect(server).not_after
-    future_end = series.find_end(ca, now)
     if future_end and datacenter.has_keeper and not problem:
         end = max(end, future_end)
     if any(end == each.not_after for each in inspect.inspect_all(ca)):
@@ -81,7 +81,8 @@ def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadl
             timeout_s=min(KEEPER_START_S, context.timeout_s),
             pods={datacenter.name: f"app={names.KEEPER}"},
         )
-    state = read_renewal(kube, datacenter, kube.clock())
+    ca, server = read_certificates(kube, datacenter)
+    state = read_renewal(kube, datacenter, ca, server, kube.clock())
     if state.keeper_problem:
         command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{names.KEEPER}"
         text = f"{state.keeper_problem}, so nothing renews the server certificate. To find the cause, run: {command}"

@@ -17,15 +17,19 @@ from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 from meshkit.pki import inspect, profiles
 from meshkit.pki.authority import Authority
-from meshkit.pki.series import Series, compute_end
+from meshkit.pki.series import Series, compute_end, find_end
 
 WHAT = "future server certificates"
 
 
 def read(kube: Kube, datacenter: Datacenter) -> Series:
     """Return a cluster's future certificates. A missing Secret has none."""
-    secret = kube.get(_get_ref(datacenter)) or {}
-    return Series.parse("".join(secret_text(secret, key) for key in sorted(secret.get("data") or ())))
+    return Series.parse(_read_text(kube, datacenter))
+
+
+def read_end(kube: Kube, datacenter: Datacenter, ca: str, now: datetime) -> datetime | None:
+    """Return the end of a cluster's future certificates, or None if it has no valid ones from these CAs."""
+    return find_end(_read_text(kube, datacenter), ca, now)
 
 
 def find_change(context: Context, datacenter: Datacenter, now: datetime) -> Change | None:
@@ -54,7 +58,7 @@ def replace(context: Context, datacenter: Datacenter, now: datetime) -> None:
 def restore(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> None:
     """Write a backup's certificates to a cluster that has none, if the federation still trusts their CA."""
     kube = context.kube[datacenter.name]
-    is_trusted = series.find_end(context.state.ca_certificate() or "", now) is not None
+    is_trusted = find_end(series.dump(), context.state.ca_certificate() or "", now) is not None
     if is_trusted and datacenter.has_keeper and not read(kube, datacenter).pairs:
         kube.apply(manifests.create_future_secret(datacenter, series))
 
@@ -62,7 +66,7 @@ def restore(context: Context, datacenter: Datacenter, series: Series, now: datet
 def _find_fault(context: Context, datacenter: Datacenter, series: Series, now: datetime) -> str:
     """Return why a series must be replaced. It may get shorter by the lifetime of one certificate."""
     ca = context.state.ca_certificate() or ""
-    end = series.find_end(ca, now)
+    end = find_end(series.dump(), ca, now)
     current = series.find_current(now)
     if end is None or current is None:
         return "expired, or not signed by the federation's CA"
@@ -85,6 +89,11 @@ def _find_authority(context: Context, datacenter: Datacenter) -> Authority | Non
     if authority and server and not inspect.is_issued_by(server[0], authority.certificate_pem):
         return None
     return authority
+
+
+def _read_text(kube: Kube, datacenter: Datacenter) -> str:
+    secret = kube.get(_get_ref(datacenter)) or {}
+    return "".join(secret_text(secret, key) for key in sorted(secret.get("data") or ()))
 
 
 def _get_ref(datacenter: Datacenter) -> Ref:

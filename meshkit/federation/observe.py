@@ -23,7 +23,7 @@ from meshkit.federation.context import Context
 from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import Call, call_all, call_each
 from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes, was_ready
-from meshkit.kubernetes import get_labels, get_latest_start, is_ready, secret_text
+from meshkit.kubernetes import get_labels, get_latest_start, is_ready
 from meshkit.model.federation import (
     CertificateState,
     ConsulState,
@@ -120,6 +120,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
     now = context.clock.now()
     time = kube.clock()
     pods = kube.list("Pod", dc.namespace, selector=MESH_SELECTOR)
+    ca, server = deadlines.read_certificates(kube, dc)
     return DatacenterState(
         dc.name,
         context=dc.context,
@@ -132,8 +133,8 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
         envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
-        certificates=tuple(_read_certificates(kube, dc, time)),
-        renewal=deadlines.read_renewal(kube, dc, time),
+        certificates=tuple(_create_certificates(ca, server, time)),
+        renewal=deadlines.read_renewal(kube, dc, ca, server, time),
     )
 
 
@@ -176,14 +177,12 @@ def _resolve(context: Context, address: str) -> tuple[str, ...]:
     return (address,) if address else ()
 
 
-def _read_certificates(kube: Kube, dc: Datacenter, now: datetime) -> Iterator[CertificateState]:
-    """Yield the CA and the server certificate in the cluster's Secrets."""
-    found = {name: secret_text(kube.get(Ref("Secret", name, dc.namespace)), "tls.crt") for name in (CA, SERVER_CERT)}
-    for name, pem in found.items():
+def _create_certificates(ca: str, server: str, now: datetime) -> Iterator[CertificateState]:
+    for name, pem in ((CA, ca), (SERVER_CERT, server)):
         if pem:
             info = inspect.inspect(pem)
             is_server = name == SERVER_CERT
-            faults = tuple(inspect.find_faults(pem, info.sans, found[CA], now, renew_below=0)) if is_server else ()
+            faults = tuple(inspect.find_faults(pem, info.sans, ca, now, renew_below=0)) if is_server else ()
             yield CertificateState(
                 name, not_before=info.not_before, not_after=info.not_after, fingerprint=info.fingerprint, faults=faults
             )

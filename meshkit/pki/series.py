@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from datetime import datetime
+from functools import lru_cache
 from typing import Self
 
 from meshkit.pki import inspect
@@ -37,8 +38,7 @@ class Series:
     @classmethod
     def parse(cls, text: str) -> Self:
         """Read the output of ``dump``, without pairs whose certificate or key is damaged."""
-        found = PAIR.findall(text)
-        return cls(tuple((pem, PrivateKey(key)) for pem, key in found if inspect.is_pair(pem, key)))
+        return cls(tuple((pem, PrivateKey(key)) for pem, key in _find_pairs(text)))
 
     def dump(self) -> str:
         """Return all certificates and keys as PEM."""
@@ -48,18 +48,27 @@ class Series:
         """Return the newest certificate that has started, with its key."""
         return next((pair for pair in reversed(self.pairs) if inspect.inspect(pair[0]).not_before <= now), None)
 
-    def find_end(self, ca: str, now: datetime) -> datetime | None:
-        """Return until when certificates of these CAs follow each other without a gap, or None if none is valid now."""
-        if not self.pairs or not inspect.is_issued_by(self.pairs[-1][0], ca):  # one CA signs a whole series
-            return None
-        end = now
-        for pem, _ in self.pairs:
-            info = inspect.inspect(pem)
-            if info.not_before <= end:
-                end = max(end, info.not_after)
-        return end if end > now else None
+
+def find_end(text: str, ca: str, now: datetime) -> datetime | None:
+    """Return until when a dumped series of these CAs is valid without a gap, or None if it is not valid now.
+
+    This creates no ``PrivateKey``, because redacting the keys of hundreds of clusters would slow down each message.
+    """
+    certificates = [pem for pem, _ in _find_pairs(text)]
+    if not certificates or not inspect.is_issued_by(certificates[-1], ca):  # one CA signs a whole series
+        return None
+    end = now
+    for info in map(inspect.inspect, certificates):
+        if info.not_before <= end:
+            end = max(end, info.not_after)
+    return end if end > now else None
 
 
 def compute_end(profile: CertProfile, now: datetime) -> datetime:
     """Return the end of a series that starts now, unless its CA expires before."""
     return now + profile.validity * (profile.future - 1) / OVERLAP + profile.validity
+
+
+@lru_cache(maxsize=256)
+def _find_pairs(text: str) -> tuple[tuple[str, str], ...]:
+    return tuple((pem, key) for pem, key in PAIR.findall(text) if inspect.is_pair(pem, key))

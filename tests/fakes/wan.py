@@ -12,6 +12,7 @@ import hashlib
 import itertools
 import json
 import threading
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -72,7 +73,7 @@ class FakeWan:
         self.versions: dict[str, str] = {}
         self.helms: dict[str, FakeHelm] = {}
         self._cuts: set[frozenset[str]] = set()
-        self._stores: dict[str, Store] = {}
+        self._stores: dict[str, Store] = defaultdict(Store)
         self._files: dict[tuple[object, ...], tuple[str, str]] = {}
         self.stale_reloads = 0
         """Number of further reloads without effect, as if the kubelet had not updated the mounted files yet."""
@@ -203,9 +204,11 @@ class FakeWan:
                             made = {"AccessorID": pod, "Description": "Server Token for 10.0.0.1"}
                             own.tokens[own.agent_tokens[pod]] = made
             elif self.replicates(datacenter):
-                theirs = self.store(primary)
+                theirs = self._own(primary)
                 own.entries, own.policies, own.tokens = map(copied, (theirs.entries, theirs.policies, theirs.tokens))
-            reached = {other for other in self.clusters if self.reaches(datacenter, other)}
+            running = {other for other in self.clusters if self.serving(other)}
+            unknown = running - (own.met - own.forgotten)
+            reached = {other for other in unknown if self.reaches(datacenter, other)}
             own.forgotten -= {other for other in reached if self.reaches(other, datacenter)}
             own.met |= reached - own.forgotten
             return own
@@ -223,7 +226,8 @@ class FakeWan:
     def _own(self, datacenter: str) -> Store:
         volume = f"data-{self.namespace}-consul-server-0"
         claim = self.clusters[datacenter].held(Ref("PersistentVolumeClaim", volume, self.namespace))
-        return self._stores.setdefault(claim["metadata"]["uid"] if claim else datacenter, Store())
+        with self.lock:
+            return self._stores[claim["metadata"]["uid"] if claim else datacenter]
 
     def _lacks(self, datacenter: str, workload: str) -> str:
         """Return why a workload is not ready, or an empty string.
