@@ -18,6 +18,7 @@ pytestmark = needs_linux("the scripts of pods")
 
 XDS = {"performance": {"enable_xds_load_balancing": False}}
 SYNC = {"federation_state_anti_entropy_sync_interval": "2s"}
+REJOIN = {"server_rejoin_age_max": "87600h"}
 SECRETS = "consul/secret-config/secrets.json"
 OPTIONAL = "consul/secret-config/optional.json"
 
@@ -43,7 +44,12 @@ def test_server_has_no_secrets_in_arguments_and_environment(tmp_path: Path) -> N
 
 @pytest.mark.parametrize(
     ("unknown", "settings", "dns_key"),
-    [("nothing", XDS | SYNC, "dns"), (*SYNC, XDS, "dns"), ("enable_xds", {}, "dns"), ("enable_xds|dns", {}, "default")],
+    [
+        ("nothing", REJOIN | XDS | SYNC, "dns"),
+        (*SYNC, REJOIN | XDS, "dns"),
+        ("enable_xds", REJOIN, "dns"),
+        ("enable_xds|dns|rejoin", {}, "default"),
+    ],
 )
 def test_server_gets_only_settings_that_its_version_has(tmp_path, unknown, settings, dns_key):
     done = run(tmp_path, SERVER, unknown=unknown)

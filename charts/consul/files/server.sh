@@ -29,6 +29,11 @@ else
     dns_key=default
   fi
 fi
+# Versions with this key refuse to start after a week offline, even if no other server has newer data.
+rejoin='"server_rejoin_age_max": "87600h"'
+if accepts "$rejoin"; then
+  settings="$rejoin${settings:+, $settings}"
+fi
 echo "{$settings}" > "$optional"
 
 token() { # token SECRET KEY: print a member of acl.tokens if its Secret is mounted

@@ -3,7 +3,8 @@ The servers' configuration without secrets. files/server.sh adds those from moun
 
 leave_on_terminate is off, because other datacenters remove servers that leave, and never join a primary again whose only
 server has left (hashicorp/consul#12658). If a server just stops, they wait for it. For the same reason, autopilot must not
-replace a server that restarts. auto_reload_config loads the certificates that the keeper installs.
+replace a server that restarts. auto_reload_config loads the certificates that the keeper installs. By default, servers
+stop trying to reach a failed datacenter after 72 hours, and join it again only when they restart.
 */}}
 {{- define "consul.config" -}}
 {{- $g := .Values.global -}}
@@ -29,6 +30,7 @@ replace a server that restarts. auto_reload_config loads the certificates that t
   "retry_join" $join
   "retry_interval" "1s"
   "retry_interval_wan" "250ms"
+  "reconnect_timeout_wan" "87600h"
   "disable_update_check" true
   "auto_reload_config" true
   "leave_on_terminate" false

@@ -210,7 +210,14 @@ def _extra_config(datacenter: Datacenter) -> str:
         over = None
     if not isinstance(over, Mapping):
         return str(theirs)
-    return json.dumps({"disable_update_check": True, "retry_interval_wan": "3s", "auto_reload_config": True, **over})
+    ours = {
+        "disable_update_check": True,
+        "retry_interval_wan": "3s",
+        "auto_reload_config": True,
+        "reconnect_timeout_wan": "87600h",  # by default, servers give up on a failed datacenter after 72 hours
+        "server_rejoin_age_max": "87600h",  # by default, they refuse to start after a week offline
+    }
+    return json.dumps({**ours, **over})
 
 
 def create_shutdown_delay(image: str, *, user: int | None) -> dict[str, Any]:

@@ -97,7 +97,8 @@ def test_probe_uses_consul_version_of_servers() -> None:
 def test_extra_config_is_merged(theirs: str | None, expected: dict[str, Any]) -> None:
     federation = official()
     eks = replace(federation.secondaries[0], values={"server": {"extraConfig": theirs}})
-    assert json.loads(rendered(eks, federation)["server"]["extraConfig"]) == expected | {"auto_reload_config": True}
+    unattended = {"auto_reload_config": True, "reconnect_timeout_wan": "87600h", "server_rejoin_age_max": "87600h"}
+    assert json.loads(rendered(eks, federation)["server"]["extraConfig"]) == expected | unattended
 
 
 @pytest.mark.parametrize("theirs", ["log_json = true", "[]", "{"])
