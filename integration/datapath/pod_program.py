@@ -37,7 +37,7 @@ def update_view(running, fields):
 def main():
     envoy_listeners.ANY = "127.0.0.1"
     readers.watch = watch_nothing
-    readers.ServiceReader = agent.CacheUpdater = lambda _: lambda: None
+    readers.ServiceReader = readers.ObjectChecker = agent.CacheUpdater = lambda *_: lambda: None
     if self_tests := getattr(agent, "self_tests", None):  # the tests' servers expect only the tests' connections
         self_tests.Tests.run = lambda *_, **__: {}
     envoy.Files().create()

@@ -29,6 +29,8 @@ def restart_proxies(store):
             store.kubectl(*place, "rollout", action, "deployment/meshkit-proxy")
     for place in places:
         wait_for(lambda place=place: "Terminating" not in store.kubectl(*place, "get", "pods"), "the end of old pods")
+    # With their cache, new pods also start with a wrong token or CA.
+    wait_for(lambda: '"proxies_' not in store.lab.meshkit("expose", "list", "-o", "json").stdout, "working proxies")
 
 
 def test_no_request_fails_during_operations(store):

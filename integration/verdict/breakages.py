@@ -375,6 +375,18 @@ def cache_deleted(shop):
     yield
 
 
+@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
+def program_deleted(shop):
+    shop.kubectl(shop.near, CALLING, "delete", f"configmap/{PROXY}-program")
+    yield
+
+
+@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
+def own_policy_deleted(shop):
+    shop.kubectl(shop.near, CALLING, "delete", f"networkpolicy/{PROXY}")
+    yield
+
+
 @add(THREATS, "proxies_task_failed", alert=TASK)
 def rules_damaged(shop):
     with changed(shop, shop.near, CALLING, "configmap/meshkit-traffic", {"data": {"config.json": "{"}}):

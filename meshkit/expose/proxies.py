@@ -27,6 +27,7 @@ from meshkit.expose import (
     registration,
     traffic_rules,
 )
+from meshkit.expose.pod import task_errors
 from meshkit.expose.pod.names import CACHE, PROXY, RULES
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE, OWN_KINDS, SELECTOR
@@ -192,6 +193,10 @@ def _wait(context: Context, dc: Datacenter, place: Place) -> None:
         pages = proxy_status.read_pods(context, place)
         if old := [pod for pod, page in pages.items() if page["config"] != digest or page["unapplied"]]:
             return f"pod {old[0]} has not applied its configuration yet"
+        for pod, page in pages.items():  # the cache makes a pod ready without Consul
+            error = page["errors"].get("consul")
+            if error and task_errors.classify("consul", error) != task_errors.CANNOT_SIGN:
+                return f"pod {pod} can't read from Consul: {error}"
         has_old_pods = any(page.get("has_old_pods") for page in pages.values())
         return "old proxy pods still finish their connections" if has_old_pods else ""
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.backends.base.kube import Manifest
-from meshkit.expose.pod.names import CACHE, PROXY, RULES
+from meshkit.expose.pod.names import CACHE, PROGRAM_MAP, PROXY, RULES
 from meshkit.pods.inside.kubernetes import ACCOUNT
 
 TOKEN_S = 600
@@ -35,4 +35,11 @@ def create_rules() -> list[Manifest]:
             "verbs": ["list", "watch"],
         },
         {"apiGroups": [""], "resources": ["secrets"], "resourceNames": [CACHE], "verbs": ["get", "patch"]},
+        {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [PROGRAM_MAP], "verbs": ["get"]},
+        {
+            "apiGroups": ["networking.k8s.io"],
+            "resources": ["networkpolicies"],
+            "resourceNames": [PROXY],
+            "verbs": ["get"],
+        },
     ]

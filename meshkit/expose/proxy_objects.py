@@ -21,6 +21,7 @@ from meshkit.expose.pod.names import (
     MEMORY_VARIABLE,
     MESH_PORT,
     NEW_PORT_NAME,
+    PROGRAM_MAP,
     PROXY,
 )
 from meshkit.federation import datacenter_values
@@ -67,7 +68,6 @@ GREETING_FILES = tuple(
 )
 """The files with which a test connection answers a server's greeting."""
 
-PROGRAM_MAP = f"{PROXY}-program"
 PROGRAM = Program(
     name="program",
     module="meshkit.expose.pod.main",

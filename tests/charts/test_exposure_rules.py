@@ -83,7 +83,7 @@ UNSIGNED = {"consul": "HTTP 500 for /v1/agent/connect/ca/leaf/a: CA is uninitial
 CASES |= {
     "no primary": (scrape(view={"leaf": LEAF}, errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
     "no primary and no certificate": (scrape(errors=UNSIGNED), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
-    "no Consul": (scrape(errors={"consul": "timed out"}), ["MeshProxyTaskFailing"]),
+    "no Consul": (scrape(errors={"consul": "timed out"}), ["MeshProxyCannotRenew", "MeshProxyTaskFailing"]),
     "no cache": (scrape(errors={"cache": f"Secret {MISSING}"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
     "old token": (scrape(errors={"consul": "HTTP 403"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
     "new account": (scrape(errors={"rules": "HTTP 401"}), ["MeshProxyNeedsRepair", "MeshProxyTaskFailing"]),
@@ -93,13 +93,14 @@ CASES |= {
 def create_renewal_test(name, outcome):
     """Return a test of the text of MeshProxyCannotRenew."""
     description = (
-        f"Consul's CA is uninitialized. Calls between aks/front and other namespaces or clusters {outcome}. "
-        "Bring the primary back, or recover it from a backup. Show Consul's reason: meshkit check"
+        f"Calls between aks/front and other namespaces or clusters {outcome}. "
+        "Renewals need the Consul servers, and after their restart also the primary. "
+        "Show Consul's reason: meshkit check"
     )
     alert = {
         "exp_labels": {"severity": "warning", "src_cluster": "aks", "src_namespace": "front"},
         "exp_annotations": {
-            "summary": "aks can't sign certificates until the primary returns",
+            "summary": "the proxies of aks/front can't renew their certificate",
             "description": description,
         },
     }

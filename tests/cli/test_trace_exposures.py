@@ -202,6 +202,22 @@ def test_lost_primary_is_named_with_time_left_and_expiry_breaks_only_other_paths
     assert "have failed since 2000-01-01" in shop.cause["evidence"]
 
 
+def test_proxies_that_run_only_from_their_cache_fail_federate_and_show_time_left(shop):
+    end = shop.eks.clock() + timedelta(hours=30, minutes=30)
+    shop.status = {"errors": {"consul": "timed out"}, "certificate_expires": end.isoformat()}
+    assert shop.trace() == ("degraded", "proxies_consul_failed")
+    assert "fail in 30 h" in shop.cause["evidence"]
+    result = shop.run("federate --yes --timeout 5s", None)
+    assert result.code != 0
+    assert "can't read from Consul: timed out" in result.err
+
+
+def test_path_within_namespace_works_without_service_of_proxies(shop):
+    shop.run(f"{EXPOSE} --to eks/shop")
+    shop.eks.remove(Ref("Service", PROXY, "shop"))
+    assert shop.trace("eks/shop eks/shop/api") == ("degraded", "proxies_missing")
+
+
 def test_federate_adds_cache_and_rights_and_keeps_cached_data(shop, world):
     cache = Ref("Secret", CACHE, "shop")
     consul = world.context().consul("aks")

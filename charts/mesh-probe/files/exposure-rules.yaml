@@ -35,6 +35,7 @@ groups:
         annotations:
           summary: "pods in {{ $labels.src_cluster }}/{{ $labels.src_namespace }} can't use member {{ $labels.member }} of the exposure {{ $labels.exposure }}"
           description: >-
+            If the imported Services were re-created, meshkit federate restores their names.
             Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
             {{ $labels.src_cluster }}/{{ $labels.src_namespace }}/{{ $labels.target }}
       - alert: MeshExposureMemberMissing
@@ -83,15 +84,15 @@ groups:
           clamp_min(min by (src_cluster, src_namespace)
           (meshkit_proxy_certificate_not_after_timestamp_seconds or meshkit_proxy_problem * 0
           unless on (src_cluster, src_namespace) meshkit_proxy_certificate_not_after_timestamp_seconds) - time(), 0)
-          and on (src_cluster, src_namespace) meshkit_proxy_problem{reason="proxies_cannot_renew"}
+          and on (src_cluster, src_namespace) meshkit_proxy_problem{reason=~"proxies_(cannot_renew|consul_failed)"}
         for: @down@
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.src_cluster }} can't sign certificates until the primary returns"
+          summary: "the proxies of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} can't renew their certificate"
           description: >-
-            Consul's CA is uninitialized. Calls between {{ $labels.src_cluster }}/{{ $labels.src_namespace }} and other namespaces or clusters
+            Calls between {{ $labels.src_cluster }}/{{ $labels.src_namespace }} and other namespaces or clusters
             {{ if gt $value 0.0 }}fail in {{ humanizeDuration $value }}{{ else }}fail now{{ end }}.
-            Bring the primary back, or recover it from a backup. Show Consul's reason: meshkit check
+            Renewals need the Consul servers, and after their restart also the primary. Show Consul's reason: meshkit check
       - alert: MeshProxyNeedsRepair
         expr: max by (src_cluster, src_namespace, reason) (meshkit_proxy_problem{reason=~"proxies_(object_missing|token_rejected|account_rejected)"})
         for: @down@

@@ -63,6 +63,7 @@ class Agent:
             "jwt": readers.KeyReader(state),
             "counters": CounterReader(state),
             "services": readers.ServiceReader(state),
+            "objects": readers.ObjectChecker(),
             "names": self_tests.NameTester(state),
             "applications": self_tests.ApplicationTester(state),
         }

@@ -16,7 +16,9 @@ from meshkit.pods.inside.errors import ProgramError, StatusError
 
 INTERVAL_S = 10.0
 MAX_SKEW_S = 5.0
-"""A stored time that lies further in the future doesn't count, or it would protect outdated intentions."""
+"""A stored time that lies further in the future doesn't count against intentions that Consul has just returned."""
+
+FRESH_S = 15.0
 
 
 class CacheUpdater:
@@ -50,7 +52,8 @@ class CacheUpdater:
         api = kubernetes.ApiClient(kubernetes.find_server())
         secret = api.get_object("api/v1", "secrets", CACHE)
         stored = consul_values.decode(secret.get("data") or {}, identity)
-        if stored and stored.read_at > time.time() + MAX_SKEW_S:
+        is_fresh = own is not None and 0 <= time.time() - own.read_at < FRESH_S
+        if stored and is_fresh and stored.read_at > time.time() + MAX_SKEW_S:
             stored = replace(stored, read_at=0.0)
         self._state.record(cached=stored)
         if own is None:

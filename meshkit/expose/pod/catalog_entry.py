@@ -50,8 +50,7 @@ class Registrar:
         except (OSError, ProgramError):
             if "consul" not in self._state.get().errors:  # otherwise, that task reports the cause
                 raise
-        else:
-            self._due = time.monotonic() + INTERVAL_S
+        self._due = time.monotonic() + INTERVAL_S
 
 
 def _register(api: ConsulApi, identity: str, address: str) -> None:

@@ -6,6 +6,7 @@ PROXY = "meshkit-proxy"
 PROXY_LABEL = "meshkit.dev/proxy"
 """The label of the proxies' pods and of all their objects. Its value is ``true``."""
 
+PROGRAM_MAP = f"{PROXY}-program"
 CACHE = f"{PROXY}-cache"
 """The Secret in which the proxies keep their last certificate, roots and intentions."""
 

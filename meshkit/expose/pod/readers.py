@@ -11,7 +11,7 @@ from http.client import HTTPException
 from typing import Any
 from urllib.request import Request, urlopen
 
-from meshkit.expose.pod.names import PROXY, PROXY_LABEL
+from meshkit.expose.pod.names import PROGRAM_MAP, PROXY, PROXY_LABEL
 from meshkit.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.expose.pod.state import SharedState
 from meshkit.expose.pod.task_errors import MISSING
@@ -22,6 +22,7 @@ from meshkit.pods.inside.log import log_bug
 
 TIMEOUT_S = 5.0
 SERVICES_S = 5.0
+OBJECTS_S = 30.0
 KEYS_S = 300.0
 MAX_KEYS_BYTES = 1 << 20
 
@@ -66,6 +67,24 @@ class ServiceReader:
             found |= list_services(fieldSelector=f"metadata.name={name}")
         self._state.update_view(services={name: found.get(name, {}) for name in names})
         self._due = time.monotonic() + SERVICES_S
+
+
+class ObjectChecker:
+    """Reports deleted objects that a running proxy doesn't read: the program of new pods, and the NetworkPolicy."""
+
+    def __init__(self) -> None:
+        self._due = 0.0
+
+    def __call__(self) -> None:
+        """Look for the objects if that is due."""
+        if time.monotonic() < self._due:
+            return
+        api = kubernetes.ApiClient(kubernetes.find_server())
+        if not api.has_object("api/v1", "configmaps", PROGRAM_MAP):
+            raise ProgramError(f"ConfigMap {PROGRAM_MAP} {MISSING}")
+        if not api.has_object("apis/networking.k8s.io/v1", "networkpolicies", PROXY):
+            raise ProgramError(f"NetworkPolicy {PROXY} {MISSING}")
+        self._due = time.monotonic() + OBJECTS_S
 
 
 def watch_peer(state: SharedState, identity: str, report: PeerReport) -> None:

@@ -9,6 +9,7 @@ import json
 import os
 from collections.abc import Iterator
 from contextlib import closing
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode, urlsplit
@@ -19,6 +20,7 @@ from meshkit.pods.inside.errors import ProgramError, StatusError
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 TIMEOUT_S = 5.0
 WATCH_S = 60
+ONLY_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 
 Object = dict[str, Any]
 
@@ -30,9 +32,11 @@ class ApiClient:
         self._server = server
         self._account = Path(account)
 
-    def request(self, method: str, path: str, item: Object | None = None) -> Object:
+    def request(self, method: str, path: str, item: Object | None = None, *, accept: str = "") -> Object:
         """Return the response's object. Raise StatusError if the API server refuses, or ProgramError."""
         headers, trust = self._read_credentials()
+        if accept:
+            headers["Accept"] = accept
         if method == "PATCH":
             headers["Content-Type"] = "application/merge-patch+json"
         body = json.dumps(item).encode() if item else None
@@ -50,6 +54,16 @@ class ApiClient:
     def get_object(self, api: str, resource: str, name: str) -> Object:
         """Return an object of the pod's namespace. Raise like ``request``."""
         return self.request("GET", self._create_path(api, f"{resource}/{name}"))
+
+    def has_object(self, api: str, resource: str, name: str) -> bool:
+        """Return whether the pod's namespace has an object, without reading its data. Raise like ``request``."""
+        try:
+            self.request("GET", self._create_path(api, f"{resource}/{name}"), accept=ONLY_METADATA)
+        except StatusError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return False
+        return True
 
     def patch_object(self, api: str, resource: str, name: str, change: Object) -> Object:
         """Send a merge patch for an object of the pod's namespace. Raise like ``request``."""

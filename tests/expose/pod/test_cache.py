@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.expose.pod import cache, consul_reader, consul_values, task_errors
+from meshkit.expose.pod import cache, catalog_entry, consul_reader, consul_values, task_errors
 from meshkit.expose.pod.agent import Agent
 from meshkit.pods.inside import kubernetes
 from meshkit.pods.inside.errors import StatusError
@@ -153,6 +153,24 @@ def test_replica_without_consul_follows_the_other(consul, first):
     Proxy().poll()
     consul.errors = DOWN
     assert first.poll() == ("day 2", False)
+
+
+def test_replica_without_consul_follows_one_whose_clock_is_ahead(consul, secret, first):
+    first.state.update_view(intentions_read_at=time.time() - 60)
+    denied = replace(secret.read(), intentions=(("web", "deny"),), read_at=time.time() + 30)
+    secret.data = consul_values.encode(denied)
+    consul.errors = DOWN
+    assert (first.poll(), secret.read()) == (("day 1", False), denied)
+
+
+def test_registration_pauses_while_consul_fails(consul, first, monkeypatch):
+    attempts = []
+    monkeypatch.setattr(catalog_entry, "ConsulApi", lambda _: attempts.append(1) or consul)
+    consul.errors = {"/v1/": StatusError("HTTP 403", 403)}
+    first.state.update_view(services={"meshkit-proxy": {"clusterIP": "10.0.0.1"}})
+    first.tasks["registration"] = catalog_entry.Registrar(first.state)
+    first.poll(["consul", "registration", "registration"])
+    assert len(attempts) == 1
 
 
 def test_replicas_keep_newest_certificate_after_conflict_and_stop_writing(consul, secret, first):

@@ -7,7 +7,7 @@ from meshkit.expose.pod.names import PROXY, UNREACHABLE
 from meshkit.expose.pod.status import is_failing
 from meshkit.kubernetes import get_condition, get_value
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.trace.exposed.causes.renewal import is_broken_by_expiry, list_expired
+from meshkit.trace.exposed.causes.renewal import describe_rest, is_broken_by_expiry, is_through_mesh, list_expired
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
@@ -15,7 +15,7 @@ APPLICATION_LOGS = "{kubectl} logs service/{service} --all-containers --tail 50"
 NO_RESPONSE = "proxies_no_response"
 REQUESTS_FAILING = "requests_failing"
 OPTIONAL_TASKS = frozenset(
-    {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration"}
+    {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration", "objects"}
 )
 """The agent's tasks without which a proxy can start."""
 
@@ -35,7 +35,8 @@ def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
         for task, text in sorted(errors.items()):
             if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
-                yield Detection(f"the proxies in {side.place} report: {task}: {text}", hop=hop, severity=severity)
+                rest = f"; {describe_rest(side)}" if task == "consul" and side.ready else ""
+                yield Detection(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
 
 
 @CAUSES.add(
@@ -52,7 +53,8 @@ def _detect_missing(evidence: ExposedEvidence) -> Detections:
         elif get_value(side.deployment, "spec.replicas") == 0:
             yield Detection(f"Deployment {PROXY} in {side.place} has 0 replicas", hop=hop)
         elif side.place == evidence.path.server and PROXY not in side.services:
-            yield Detection(f"{side.place} has no Service {PROXY}", hop="destination sidecar")
+            severity: Severity = "error" if is_through_mesh(evidence) else "warning"
+            yield Detection(f"{side.place} has no Service {PROXY}", hop="destination sidecar", severity=severity)
 
 
 @CAUSES.add(
@@ -82,8 +84,9 @@ def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
 @CAUSES.add(
     task_errors.OBJECT_MISSING,
     "an object of an exposure's proxies is missing or damaged",
-    symptom="running proxies keep their last values, but new proxies may not start",
-    evidence="the proxies report one of their ConfigMaps, Secrets or Services",
+    symptom="running proxies keep their last values, but new proxies may not start; without the NetworkPolicy, "
+    "all namespaces can call the imported Services",
+    evidence="the proxies report their NetworkPolicy, or one of their ConfigMaps, Secrets or Services",
     fix="restore the object: meshkit federate",
     severity="warning",
 )

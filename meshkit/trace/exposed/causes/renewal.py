@@ -17,10 +17,14 @@ def list_expired(side: Proxies) -> list[str]:
     return [pod for pod, end in _get_ends(side).items() if side.now and end < side.now]
 
 
+def is_through_mesh(evidence: ExposedEvidence) -> bool:
+    """Return whether a path needs a certificate and the proxies' Service. Within a namespace, only older proxies do."""
+    return evidence.path.caller != evidence.path.server or UNREACHABLE in evidence.states
+
+
 def is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
-    """Return whether an expired certificate breaks a path. Within a namespace, only older proxies need a valid one."""
-    needs_certificate = evidence.path.caller != evidence.path.server or UNREACHABLE in evidence.states
-    return needs_certificate and bool(list_expired(side))
+    """Return whether an expired certificate breaks a path."""
+    return is_through_mesh(evidence) and bool(list_expired(side))
 
 
 @CAUSES.add(
@@ -41,7 +45,7 @@ def _detect_unsigned(evidence: ExposedEvidence) -> Detections:
         is_primary = name == side.primary
         until = "" if is_primary else f" until the primary {side.primary} returns"
         yield Detection(
-            f"{name} can't sign certificates{until}; {_describe_rest(side)} (Consul: {min(reasons)})",
+            f"{name} can't sign certificates{until}; {describe_rest(side)} (Consul: {min(reasons)})",
             hop=hop,
             severity="error" if not side.ready or is_broken_by_expiry(evidence, side) else "warning",
             fix="check the servers and their CA: meshkit check --deep" if is_primary else "",
@@ -53,7 +57,7 @@ def _get_ends(side: Proxies) -> dict[str, datetime]:
     return {pod: datetime.fromisoformat(text) for pod, text in texts.items() if text}
 
 
-def _describe_rest(side: Proxies) -> str:
+def describe_rest(side: Proxies) -> str:
     """Return how long the calls that need a valid certificate keep working."""
     end = min(_get_ends(side).values(), default=None)
     if end is None or side.now is None:
