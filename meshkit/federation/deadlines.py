@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
 
 from meshkit.backends.base.consul import Consul
@@ -47,6 +48,18 @@ def read_renewal(kube: Kube, datacenter: Datacenter, ca: str, server: str, now: 
     else:
         deadline = Deadline(end, f"the last server certificate of {datacenter.name}", "meshkit rotate certificates")
     return RenewalState(deadline, problem, lacks_certificates=datacenter.has_keeper and future_end is None)
+
+
+def limit_to_served(state: RenewalState, consul: Consul, datacenter: Datacenter) -> RenewalState:
+    """Return the state with the end of the servers' certificate, if the keeper may have found it to be older."""
+    if not state.keeper_problem or state.deadline is None:
+        return state
+    try:
+        end = inspect.inspect(consul.certificate()).not_after
+    except MeshkitError:
+        return replace(state, deadline=None)
+    served = Deadline(end, f"the running servers' certificate in {datacenter.name}", "meshkit federate")
+    return replace(state, deadline=find_first(state.deadline, served))
 
 
 def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:

@@ -91,7 +91,8 @@ def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
     state: DatacenterState = results["cluster"]
     if "consul" in errors:
         return replace(state, consul_error=errors["consul"].message)
-    return replace(state, consul=results["consul"], consul_version=results["consul"].version)
+    renewal = deadlines.limit_to_served(state.renewal, context.consul(dc.name), dc)
+    return replace(state, consul=results["consul"], consul_version=results["consul"].version, renewal=renewal)
 
 
 def create_unreadable_state(dc: Datacenter, error: str) -> DatacenterState:

@@ -19,6 +19,7 @@ from meshkit.model.federation import (
 from meshkit.model.nodes import LostNode
 from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table, format_time
+from meshkit.runtime import hints
 
 COLUMNS = (
     "datacenter",
@@ -100,7 +101,7 @@ def _describe_link(link: LinkState) -> str:
 def remarks(seen: FederationState) -> Iterator[str]:
     """Yield lines with the deadline, the problems, the versions that differ, and the verdict."""
     if seen.deadline and seen.deadline.at > seen.seen_at:
-        yield describe_deadline(seen.deadline)
+        yield hints.complete(describe_deadline(seen.deadline))
     yield from describe_problems(seen.problems)
     yield from _describe_versions(seen)
     if seen.unfinished_rotations:

@@ -11,7 +11,7 @@ import pytest
 from fakes.federation import FakeFederation, described
 from fakes.installations import CHART, Made, create_intermediate, install, values
 from meshkit.backends.base.kube import Ref
-from meshkit.federation import runner, shared_state
+from meshkit.federation import future_certificates, runner, shared_state
 from meshkit.federation.state.secrets import FederationSecrets
 from meshkit.federation.state.state_directory import State
 from meshkit.pki.material import GossipKey
@@ -74,6 +74,16 @@ def test_adopt_keeps_ca_keys_and_values(meshkit: Meshkit, installed: FakeFederat
     assert found["meshGateway"]["replicas"] == 2
     assert found["global"]["federation"]["primaryDatacenter"] == "aks"
     assert not [secret for secret in secrets(theirs) if secret in result.out + result.err]
+
+
+def test_adopted_servers_get_keeper_and_future_certificates_of_their_ca(meshkit, installed, theirs):
+    assert meshkit("federate", "--adopt", "aks", "eks", "--yes").code == 0
+    now = installed.clock.now()
+    for dc in installed.federation.datacenters:
+        cluster = installed.clusters[dc.name]
+        assert cluster.get(Ref("Deployment", "mesh-keeper", "consul"))
+        assert future_certificates.read_end(cluster, dc, theirs.authority.certificate_pem, now).year == now.year + 5
+        assert json.loads(installed.wan.values(dc.name)["server"]["extraConfig"])["auto_reload_config"]
 
 
 def test_dry_run_shows_plan_without_secrets(meshkit: Meshkit, installed: FakeFederation, theirs: Made) -> None:

@@ -94,6 +94,32 @@ def test_federate_without_ca_key_works_and_names_earlier_day(meshkit, mesh):
     assert "certificate of eks expires on 2027-01-01" in result.out
 
 
+@pytest.mark.parametrize("years", [0.8, 2])
+def test_federate_without_ca_key_installs_certificate_that_keeper_has_missed(meshkit, mesh, years):
+    mesh.clusters["eks"].remove(KEEPER)
+    lose_ca_key(mesh)
+    mesh.clock.advance(years * YEAR_S)
+    for options in (["--dry-run"], []):
+        result = meshkit("federate", *options)
+        assert result.code == 0, result.err
+    assert read_status(meshkit)[0] == "2031-05-02"
+
+
+def test_day_is_that_of_servers_that_have_not_loaded_their_secret(meshkit, mesh, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(server_reload, "reload_servers", lambda *_: None)
+        let_years_pass(mesh, 0.8)
+    mesh.clusters["eks"].remove(KEEPER)
+    assert "expires on 2027-01-01; before that day, run: meshkit federate" in meshkit("status").out
+    assert "expires on 2031-05-02" in meshkit("federate").out
+    assert not server_reload.find_outdated_servers(mesh.context(), mesh.federation.secondaries[0])
+
+
+@pytest.mark.usefixtures("mesh")
+def test_command_of_day_selects_same_federation(meshkit):
+    assert "run: meshkit rotate --federation mesh certificates" in meshkit("status", "--federation", "mesh").out
+
+
 @pytest.mark.parametrize("secret", ["certificates", "ca"])
 def test_rotation_replaces_all_future_keys(meshkit, mesh, secret):
     before = read_keys(mesh)
@@ -119,10 +145,14 @@ def test_cas_limit_the_day(meshkit, mesh):
     assert "the mesh CA expires on 2035-12-30; before that day, run: meshkit rotate mesh-ca" in meshkit("status").out
 
 
-def test_keeper_that_is_off_leaves_no_keys(meshkit, mesh):
+def turn_off_keepers(mesh):
     datacenters = (replace(dc, probe={"keeper": {"enabled": False}}) for dc in mesh.federation.datacenters)
     mesh.federation = replace(mesh.federation, datacenters=tuple(datacenters))
     runner.run(mesh.context())
+
+
+def test_keeper_that_is_off_leaves_no_keys(meshkit, mesh):
+    turn_off_keepers(mesh)
     assert not read_keys(mesh)
     assert read_status(meshkit) == ("2027-01-01", set())
 
@@ -144,3 +174,15 @@ def test_old_backup_recovers_primary_without_ca_key(meshkit, mesh, tmp_path, mon
     assert result.code == 0, result.err
     assert inspect.inspect(secret_text(mesh.clusters["aks"].get(SERVER), "tls.crt")).not_after > mesh.clock.now()
     assert read_keys(mesh) == keys
+
+
+def test_federate_updates_addresses_of_schedule_without_keeper(meshkit, mesh):
+    turn_off_keepers(mesh)
+    assert meshkit("probe", "schedule", "--yes").code == 0
+    assert "scheduled probes" not in meshkit("federate", "--dry-run").out
+    service = mesh.clusters["eks"].get(Ref("Service", names.GATEWAY_SERVICE, "consul"))
+    mesh.clusters["eks"].put(service | {"status": {"loadBalancer": {"ingress": [{"ip": "203.0.113.99"}]}}})
+    assert meshkit("federate").code == 0
+    probes = mesh.clusters["aks"].get(Ref("ConfigMap", "mesh-probe-schedule", "consul"))["data"]["probes.json"]
+    assert "203.0.113.99" in probes
+    assert "203.0.113.2" not in probes

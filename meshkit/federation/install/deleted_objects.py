@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from meshkit.backends.base.kube import Ref
+from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.backends.kube_paths import KINDS
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
@@ -46,9 +46,16 @@ def _list_releases(context: Context, datacenter: Datacenter, addresses: Mapping[
 def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
     rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
     refs = [
-        Ref(each["kind"], each["metadata"]["name"], datacenter.namespace)
+        Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
         for each in rendered
-        if each["kind"] in KINDS and not releases.is_hook(each)
+        if not releases.is_hook(each)
     ]
     found = call_each(context.kube[datacenter.name].get, refs)
     return [ref for ref, item in zip(refs, found, strict=True) if item is None]
+
+
+def _get_kind(manifest: Manifest) -> str:
+    """Return the kind for a reference. The charts' other kinds, such as PodMonitor, have regular plurals."""
+    kind: str = manifest["kind"]
+    group, _, version = manifest["apiVersion"].rpartition("/")
+    return kind if kind in KINDS else f"{kind.lower()}s.{version}.{group}"

@@ -29,11 +29,11 @@ def create_notes(federation: Federation, seen: Mapping[str, ClusterFacts]) -> It
 
     If the keeper can register addresses, a stable address of the primary is enough.
     """
-    can_move = get_chart(federation).gateways.can_move
+    can_move = get_chart(federation).gateways.can_move and all(dc.has_keeper for dc in federation.datacenters)
     exposed = [federation.primary] if can_move else federation.datacenters
     names = [dc.name for dc in exposed if dc.name in seen and not seen[dc.name].marker and _can_address_change(dc)]
     if names:
-        event = "the primary and a secondary get new addresses at once" if can_move else "a gateway gets a new address"
+        event = "the primary gets a new address during another fault" if can_move else "a gateway gets a new address"
         yield Note(
             f"if {event}, requests fail until you run meshkit federate. To prevent that for {', '.join(names)}, "
             "set gatewayAddress to a DNS name, or reserve an address with gatewayAnnotations"

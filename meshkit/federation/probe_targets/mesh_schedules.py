@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from copy import deepcopy
+from typing import Any
 
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.intention_owners import SCHEDULE, Owner
@@ -16,8 +17,10 @@ from meshkit.events import Note
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.datacenter_values import schedule_values
+from meshkit.federation.install import releases
 from meshkit.federation.probe_targets import targets
 from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
+from meshkit.kubernetes import get_value
 from meshkit.model.deletions import Deletion
 from meshkit.model.federation import Datacenter
 from meshkit.probes.agent.gateway_targets import is_for_gateway
@@ -88,24 +91,40 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
         helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, found))
 
 
-def has_fixed_addresses(context: Context, dc: Datacenter) -> bool:
-    """Return whether CronJobs or nodes probe gateways with an earlier version's program, which keeps old addresses."""
+def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | None:
+    """Return the values with which to upgrade a schedule that would miss the gateways' new addresses, or None.
+
+    CronJobs and nodes of earlier versions need the current program. Without a keeper, all probes need the addresses.
+    """
     found = context.kube[dc.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, dc.namespace))
-    if found is None or FOLLOWS_GATEWAYS in (found["metadata"].get("annotations") or {}):
-        return False
-    helm = context.helm(dc.name)
-    if helm.release(SCHEDULE_RELEASE, dc.namespace) is None:
-        return False
-    values = helm.values(SCHEDULE_RELEASE, dc.namespace)
+    has_old_program = FOLLOWS_GATEWAYS not in (get_value(found, "metadata.annotations") or {})
+    if found is None or (dc.has_keeper and not has_old_program):
+        return None
+    installed = context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)
+    values = deepcopy(dict(installed))
     parts = (values.get("nodes") or {}, *values.get("jobs", ()))
-    return any(is_for_gateway(parse_probe(probe)) for part in parts for probe in part.get("probes", ()))
+    if not dc.has_keeper:
+        _set_addresses(context, _list_gateway_probes(values, *parts))
+    return values if values != installed or (has_old_program and _list_gateway_probes(*parts)) else None
+
+
+def _list_gateway_probes(*parts: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [probe for part in parts for probe in part.get("probes", ()) if is_for_gateway(parse_probe(probe))]
+
+
+def _set_addresses(context: Context, probes: Sequence[dict[str, Any]]) -> None:
+    addresses = releases.get_gateway_addresses(context) or {}
+    for probe in probes:
+        name = parse_probe(probe).series.destination
+        if name in addresses:
+            probe["target"] |= {"host": addresses[name], "port": context.get_cluster(name).gateway_port}
 
 
 def follow_gateways(context: Context, task: str, dc: Datacenter) -> None:
-    """Give a schedule with fixed addresses this version's program. Its probes and results stay."""
-    if not has_fixed_addresses(context, dc):
+    """Upgrade a schedule that would miss the gateways' new addresses. Its probes and results stay."""
+    values = find_address_update(context, dc)
+    if values is None:
         return
-    values = dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace))
     if values.get("nodes") and not all(map(context.kube[dc.name].can, node_schedules.PERMISSIONS)):
         text = "scheduled probes keep the gateways' addresses until a cluster administrator runs: meshkit federate"
         context.observe(Note(text, dc.name))

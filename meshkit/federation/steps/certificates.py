@@ -34,7 +34,8 @@ def plan(context: Context) -> tuple[Change, ...]:
     now = read_time(context)
     found, _ = call_all({dc.name: partial(_find_change, context, dc, now) for dc in context.federation.datacenters})
     changes = tuple(change for dc in context.federation.datacenters if (change := found.get(dc.name)))
-    if any(change.action == "replace" for change in changes):
+    due = [context.get_cluster(change.datacenter) for change in changes if change.action == "replace"]
+    if not all(_find_successor(context, dc, now) for dc in due):
         context.state.require_ca_key()
     return changes
 
@@ -45,7 +46,7 @@ def act(context: Context) -> None:
 
     def ensure(dc: Datacenter) -> None:
         if due[dc.name].action == "replace":
-            replace_certificate(context, dc, read_time(context))
+            _renew(context, dc, read_time(context))
         server_reload.reload_servers(context, TASK, dc)
 
     roll_out(context, ensure, [dc for dc in context.federation.datacenters if dc.name in due], keep_going=True)
@@ -85,6 +86,24 @@ def issue(context: Context, datacenter: Datacenter, now: datetime) -> tuple[str,
     server = authority.issue(profile, server_names.create_sans(profile, datacenter), name, now)
     context.state.save_server_certificate(datacenter.name, *server)
     return server
+
+
+def _renew(context: Context, datacenter: Datacenter, now: datetime) -> None:
+    if successor := _find_successor(context, datacenter, now):
+        context.kube[datacenter.name].apply(manifests.create_server_secret(datacenter, successor))
+    else:
+        replace_certificate(context, datacenter, now)
+
+
+def _find_successor(context: Context, datacenter: Datacenter, now: datetime) -> tuple[str, PrivateKey] | None:
+    """Return the certificate that a working keeper would have installed, if this machine can't issue one."""
+    if context.state.has_ca_key():
+        return None
+    current = future_certificates.read(context.kube[datacenter.name], datacenter).find_current(now)
+    sans = server_names.create_sans(profiles.load("server"), datacenter)
+    if current is None or any(inspect.find_faults(current[0], sans, context.state.ca_certificate() or "", now)):
+        return None
+    return current
 
 
 def _read_clock(context: Context, datacenter: Datacenter) -> datetime:

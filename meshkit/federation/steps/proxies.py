@@ -88,7 +88,7 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
         yield Change("await", f"Helm release {CONSUL_RELEASE}", datacenter.name, "helm is still running")
     if gateway_replacement.is_interrupted(context, datacenter):
         yield Change("replace", "mesh gateway pod", datacenter.name, "an earlier replacement was interrupted")
-    if mesh_schedules.has_fixed_addresses(context, datacenter):
+    if mesh_schedules.find_address_update(context, datacenter):
         yield Change("update", "scheduled probes", datacenter.name, "they don't follow the gateways' addresses yet")
     change = releases.find_change(context, datacenter, releases.create_probe_spec(context, datacenter))
     if change:

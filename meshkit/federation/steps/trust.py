@@ -80,7 +80,7 @@ def find_changes(context: Context, datacenter: Datacenter, now: datetime) -> Ite
     secrets = {secret["metadata"]["name"]: {"apiVersion": "v1", "kind": "Secret"} | secret for secret in listed}
     server = secrets.get(names.SERVER_CERT) or kube.get(Ref("Secret", names.SERVER_CERT, datacenter.namespace))
     _use_certificate(context, datacenter, now, pem=secret_text(server, "tls.crt"), key=secret_text(server, "tls.key"))
-    if server is None:
+    if server is None or not context.state.has_ca_key():
         use_future_certificate(context, datacenter, now, future_certificates.read(kube, datacenter))
     faults = _find_certificate_faults(context, datacenter, now)
     if faults:

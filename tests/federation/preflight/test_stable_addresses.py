@@ -39,3 +39,8 @@ def test_stable_address_needs_no_note(world, options):
 
 def test_later_runs_do_not_repeat_the_note(mesh):
     assert create_notes(mesh) == []
+
+
+def test_all_datacenters_need_a_stable_address_without_keepers(world):
+    (note,) = create_notes(world, "light", probe={"keeper": {"enabled": False}})
+    assert "for aks, eks, set gatewayAddress" in note

@@ -189,3 +189,14 @@ def test_incomplete_installation_can_be_changed_with_canary(mesh: FakeFederation
     mesh.clusters["aks"].remove(Ref("Deployment", "mesh-probe", "consul"))
     datacenters.act(replace(mesh.context(), canary="eks"))
     assert datacenters.plan(mesh.context()) == ()
+
+
+def test_deleted_monitor_upgrades_its_release(mesh, monkeypatch):
+    monitor = {"apiVersion": "monitoring.coreos.com/v1", "kind": "PodMonitor", "metadata": {"name": "mesh-keeper"}}
+    helm = mesh.wan.helms["eks"]
+    monkeypatch.setattr(helm, "template", lambda name, *_: [monitor] if name == "mesh-probe" else [])
+    helm.installs.clear()
+    (change,) = datacenters.plan(mesh.context())
+    assert change.what == "podmonitors.v1.monitoring.coreos.com/mesh-keeper"
+    datacenters.act(mesh.context())
+    assert helm.installs == ["mesh-probe"]
