@@ -1,4 +1,4 @@
-"""Give the gateways other addresses. The tests build on each other, and only one of them repairs with a command."""
+"""Give the gateways other addresses. The tests build on each other, and only some of them repair with a command."""
 
 import json
 import os
@@ -7,7 +7,7 @@ from itertools import permutations
 import pytest
 from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 
-from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
+from meshkit.consul.names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
 from meshkit.kubernetes import load_balancer_address
 from meshkit.lab import cluster_registry, command, network, toolchain
 from meshkit.pods.inside.gateways import CONFIG_MAP, get_addresses
@@ -87,9 +87,13 @@ def read_entry(mesh, name):
     return node.get("Services", {}).get("mesh-gateway", {})
 
 
+def read_metrics(mesh, name):
+    return mesh.execute(name, KEEPER, "python3", "-c", READ_METRICS).splitlines()
+
+
 def list_problems(mesh, name):
     """Return the keeper's metrics that would raise an alert about gateways."""
-    lines = mesh.execute(name, KEEPER, "python3", "-c", READ_METRICS).splitlines()
+    lines = read_metrics(mesh, name)
     return [line.partition("{")[0] for line in lines if "gateway" in line and line.endswith("} 1")]
 
 
@@ -187,14 +191,36 @@ def test_resync_and_restart_keep_the_new_address(mesh):
     wait_for_requests(mesh)
 
 
-def test_recreated_local_service_is_registered(mesh):
-    name = mesh.names[1]
-    service = mesh.lab.get(name, "-n", NAMESPACE, "service", GATEWAY)
+def recreate_service(mesh, name, service_name):
+    service = mesh.lab.get(name, "-n", NAMESPACE, "service", service_name)
     del service["spec"]["clusterIP"], service["spec"]["clusterIPs"]
     mesh.lab.kubectl(name, "replace", "--force", "-f", "-", text=json.dumps(service))
+
+
+def test_recreated_local_service_is_registered(mesh):
+    name = mesh.names[1]
+    recreate_service(mesh, name, GATEWAY)
     address = mesh.lab.get(name, "-n", NAMESPACE, "service", GATEWAY)["spec"]["clusterIP"]
     wait_for(lambda: read_entry(mesh, name).get("Address") == address, "the new cluster IP")
     wait_for_requests(mesh)
+
+
+def test_recreated_dns_service_is_reported_and_enabling_dns_repairs_it(mesh):
+    name = mesh.names[1]
+
+    def wait_for_metric(value):
+        line = f'meshkit_keeper_dns_up{{src_cluster="{name}"}} {value}'
+        wait_for(lambda: line in read_metrics(mesh, name), line)
+
+    mesh.meshkit("dns", "enable")
+    wait_for_metric(1)
+    recreate_service(mesh, name, DNS_SERVICE)
+    mesh.lab.kubectl(
+        name, "-n", "kube-system", "rollout", "restart", "deployment/coredns"
+    )  # which ends its connections
+    wait_for_metric(0)
+    mesh.meshkit("dns", "enable")
+    wait_for_metric(1)
 
 
 def test_two_new_addresses_are_reported_and_federate_repairs_them(mesh):
@@ -205,6 +231,18 @@ def test_two_new_addresses_are_reported_and_federate_repairs_them(mesh):
     wait_for_requests(mesh)
     wait_for(lambda: not any(list_problems(mesh, name) for name in mesh.names), "metrics without problems")
     assert writes(mesh.federate("--dry-run")) == []
+
+
+def test_new_address_of_restarted_primary_is_reported_and_federate_repairs_it(mesh):
+    primary = mesh.names[0]
+    mesh.kubectl(primary, "scale", "statefulset/consul-server", "--replicas=0")
+    mesh.kubectl(primary, "wait", "pod/consul-server-0", "--for=delete", "--timeout=120s")
+    move(mesh, 65, primary)
+    mesh.kubectl(primary, "scale", "statefulset/consul-server", "--replicas=1")
+    wait_for(lambda: "meshkit_gateway_move_pending" in list_problems(mesh, primary), "the alert's metric")
+    mesh.federate()
+    wait_for_requests(mesh)
+    wait_for(lambda: not any(list_problems(mesh, name) for name in mesh.names), "metrics without problems")
 
 
 def test_secondary_without_data_finds_the_moved_primary(mesh):

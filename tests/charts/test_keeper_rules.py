@@ -14,13 +14,15 @@ FAILING = 'meshkit_keeper_task_failing{src_cluster="aks",task="renewal"}'
 LAST = 'meshkit_keeper_certificates_end_timestamp_seconds{src_cluster="aks"}'
 SERVED = 'meshkit_keeper_served_certificate_end_timestamp_seconds{src_cluster="aks"}'
 ROOT = 'meshkit_keeper_mesh_ca_end_timestamp_seconds{src_cluster="aks"}'
-HEALTHY = {FAILING: 0, LAST: 45 * DAY_S, SERVED: 45 * DAY_S, ROOT: 45 * DAY_S}
+DNS = 'meshkit_keeper_dns_up{src_cluster="aks"}'
+HEALTHY = {DNS: 1, FAILING: 0, LAST: 45 * DAY_S, SERVED: 45 * DAY_S, ROOT: 45 * DAY_S}
 CASES = [
     (HEALTHY, []),
     (HEALTHY | {LAST: 42 * DAY_S}, ["MeshServerCertificateEnding"]),
     (HEALTHY | {SERVED: 42 * DAY_S}, ["MeshServerCertificateEnding"]),
     (HEALTHY | {ROOT: 42 * DAY_S}, ["MeshRootCaEnding"]),
     (HEALTHY | {FAILING: 1}, ["MeshKeeperFailing", "MeshRenewalStopped"]),
+    (HEALTHY | {DNS: 0}, ["MeshDnsForwardingDown"]),
     ({}, ["MeshKeeperAbsent", "MeshRenewalStopped"]),
 ]
 

@@ -8,12 +8,13 @@ import pytest
 
 from meshkit.consul.gateway import OPTIONS
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
+from meshkit.keeper.pod.gateway import moves
 from meshkit.keeper.pod.gateway.catalog import Move
 from meshkit.keeper.pod.gateway.moves import AddressList, MoveAnnouncement
-from meshkit.keeper.pod.gateway.objects import GatewayObjects
 from meshkit.keeper.pod.gateway.registration import GatewayRegistration
 from meshkit.keeper.pod.gateway.relay import Relay
 from meshkit.keeper.pod.gateway.status import GatewayStatus
+from meshkit.keeper.pod.objects import ClusterObjects
 from meshkit.keeper.pod.settings import Settings
 from meshkit.pods.inside.errors import ProgramError, StatusError
 from meshkit.pods.inside.gateways import CONFIG_MAP, Address, get_addresses
@@ -40,7 +41,7 @@ class Api:
             ("configmaps", CONFIG_MAP): {"metadata": {}},
             ("services", GATEWAY): {"spec": {"clusterIP": "10.0.0.1"}},
         }
-        self.objects = GatewayObjects(self, "consul")
+        self.objects = ClusterObjects(self, "consul")
         self.move({"ip": NEW.host})
 
     def move(self, *ingress, options=""):
@@ -141,18 +142,30 @@ def test_internal_gateway_follows_only_to_private_addresses(api, monkeypatch, re
     assert register(api) == host
 
 
-def test_primary_announces_its_address_until_the_secondary_has_it():
+def test_primary_announces_its_address_until_the_secondary_has_it(api):
     catalog = Catalog("aks", {"aks": {"aks": NEW, "unreachable": OTHER, "eks": OTHER}, "eks": {"aks": OLD}})
-    assert run(MoveAnnouncement(catalog)) == [("meshkit_gateway_move_pending", "eks")]
+    assert run(MoveAnnouncement(api.objects, catalog)) == [("meshkit_gateway_move_pending", "eks")]
     assert catalog.moves == {"eks": Move(OLD, NEW)}
     catalog.lists["eks"]["aks"] = NEW
-    assert run(MoveAnnouncement(catalog)) == []
+    assert run(MoveAnnouncement(api.objects, catalog)) == []
     assert catalog.moves == {"eks": None}
 
 
-def test_primary_asks_a_current_secondary_again_after_the_next_move():
+def test_unreachable_secondary_is_reported_only_until_it_confirms_a_new_address(api, monkeypatch):
+    monkeypatch.setattr(moves, "CONFIRMED_S", 0)
+    register(api)
+    catalog = Catalog("aks", {"aks": {"aks": NEW, "eks": OTHER}})
+    task = MoveAnnouncement(api.objects, catalog)
+    assert run(task) == [("meshkit_gateway_move_pending", "eks")]
+    catalog.lists["eks"] = {"aks": NEW}
+    assert run(task) == []
+    del catalog.lists["eks"]
+    assert run(task) == run(task) == []
+
+
+def test_primary_asks_a_current_secondary_again_after_the_next_move(api):
     catalog = Catalog("aks", {"aks": {"aks": OLD, "eks": OTHER}, "eks": {"aks": OLD}})
-    task = MoveAnnouncement(catalog)
+    task = MoveAnnouncement(api.objects, catalog)
     run(task)
     catalog.lists["eks"]["aks"] = OTHER
     assert run(task) == []

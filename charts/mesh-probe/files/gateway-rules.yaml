@@ -19,4 +19,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the {{ $labels.object }} is missing in {{ $labels.src_cluster }}"
-          description: "Re-create it: meshkit federate"
+          description: "With Flux, first reconcile meshkit's HelmReleases with --force. Re-create the object: meshkit federate"

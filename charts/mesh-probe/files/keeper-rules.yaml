@@ -20,24 +20,31 @@ groups:
         annotations:
           summary: "the mesh stops at {{ $value | humanizeTimestamp }}, when the root CA of its proxies expires"
           description: "Consul doesn't renew this CA. To replace it, run: meshkit rotate mesh-ca"
+      - alert: MeshDnsForwardingDown
+        expr: max by (src_cluster) (meshkit_keeper_dns_up) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "pods in {{ $labels.src_cluster }} can't resolve names that end in .consul"
+          description: "If the Consul servers are ready, the DNS server may forward to an old address. To update it, run: meshkit dns enable"
       - alert: MeshKeeperFailing
         expr: min by (src_cluster, task) (meshkit_keeper_task_failing) == 1
         for: @down@
         labels: {severity: warning}
         annotations:
           summary: "the task {{ $labels.task }} of the keeper in {{ $labels.src_cluster }} fails"
-          description: "The log of the Deployment mesh-keeper has the reason. To restore meshkit's objects and certificates, run: meshkit federate"
+          description: "The log of the Deployment mesh-keeper has the reason. With Flux, first reconcile meshkit's HelmReleases with --force. To restore meshkit's objects and certificates, run: meshkit federate"
       - alert: MeshKeeperAbsent
         expr: absent(meshkit_keeper_task_failing{src_cluster="@source@"}) and on () vector(@keeper@) == 1
         for: @down@
         labels: {severity: warning}
         annotations:
           summary: "Prometheus gets no metrics from the keeper in @source@"
-          description: "Check that monitoring.namespaces contains the namespace of Prometheus. To install the keeper again, run: meshkit federate"
+          description: "Check that monitoring.namespaces contains the namespace of Prometheus. With Flux, first reconcile meshkit's HelmReleases with --force. To install the keeper again, run: meshkit federate"
       - alert: MeshRenewalStopped
         expr: absent(meshkit_keeper_task_failing{src_cluster="@source@", task="renewal"} == 0) and on () vector(@keeper@) == 1
         for: 1d
         labels: {severity: critical, src_cluster: "@source@"}
         annotations:
           summary: "for a day, no keeper in @source@ has reported that it can renew the server certificate"
-          description: "meshkit status shows when the mesh stops. To restore the keeper and its Secrets, run: meshkit federate"
+          description: "meshkit status shows when the mesh stops. With Flux, first reconcile meshkit's HelmReleases with --force. To restore the keeper and its Secrets, run: meshkit federate"

@@ -16,7 +16,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [services]
-    resourceNames: [meshkit-mesh-gateway]
+    resourceNames: [meshkit-mesh-gateway, meshkit-dns]
     verbs: [get]
   {{- if $registers }}
   - apiGroups: [""]

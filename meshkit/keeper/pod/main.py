@@ -11,8 +11,10 @@ from http import HTTPStatus
 
 from meshkit.keeper.pod.consul import ConsulClient
 from meshkit.keeper.pod.consul_data import ConsulData
+from meshkit.keeper.pod.dns_forwarding import DnsForwarding
 from meshkit.keeper.pod.expiries import MeshCa, ServedCertificates
 from meshkit.keeper.pod.gateway.tasks import TOKEN_FILE, create_gateway_tasks
+from meshkit.keeper.pod.objects import ClusterObjects
 from meshkit.keeper.pod.renewal import Renewal
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Runner, Task, format_metrics
@@ -25,12 +27,14 @@ READINESS_TASKS = (Renewal.name, ServedCertificates.name)
 
 def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[Task]:
     """Return the tasks of a datacenter's keeper."""
+    objects = ClusterObjects(api, settings.namespace)
     return [
         Renewal(settings, api),
         ServedCertificates(),
         MeshCa(ConsulClient(settings)),
         ConsulData(settings, ConsulClient(settings, TOKEN_FILE)),
-        *create_gateway_tasks(settings, api),
+        DnsForwarding(objects),
+        *create_gateway_tasks(settings, objects),
     ]
 
 

@@ -9,10 +9,10 @@ import base64
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
-from http import HTTPStatus
 
 from meshkit.consul import names
 from meshkit.keeper.pod.certificates import KeyPair, is_accepted, read_validity
+from meshkit.keeper.pod.objects import ClusterObjects
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import create_gauge
 from meshkit.pods.inside.errors import ProgramError, StatusError
@@ -39,6 +39,7 @@ class Renewal:
     def __init__(self, settings: Settings, api: ApiClient) -> None:
         self._settings = settings
         self._api = api
+        self._objects = ClusterObjects(api, settings.namespace)
         self._next_trial = 0.0
         self._installed: deque[tuple[float, str]] = deque(maxlen=REVERTS)
 
@@ -47,7 +48,7 @@ class Renewal:
         # Read this Secret first. If a rotation then changes it, the API server refuses the write.
         secret = self._api.request("GET", self._get_path(names.SERVER_CERT))
         ca = _decode(self._api.request("GET", self._get_path(names.CA)), "tls.crt")
-        future = self._read_future()
+        future = _read_pairs(self._objects.find("secrets", names.FUTURE_CERTS))  # missing without the CA key
         usable = self._select_accepted(future, ca)
         current = next(iter(self._select_accepted(_read_pairs(secret), ca)), None)
         chosen = choose(current, usable, time.time())
@@ -69,14 +70,6 @@ class Renewal:
         recent = [certificate for at, certificate in self._installed if time.monotonic() - at < REVERT_WINDOW_S]
         if recent.count(chosen.certificate) == REVERTS:
             raise ProgramError(f"another program keeps reverting Secret {names.SERVER_CERT}; remove it from GitOps")
-
-    def _read_future(self) -> list[KeyPair]:
-        try:
-            return _read_pairs(self._api.request("GET", self._get_path(names.FUTURE_CERTS)))
-        except StatusError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return []  # meshkit ran on a machine without the CA key
 
     def _select_accepted(self, pairs: Sequence[KeyPair], ca: str) -> list[KeyPair]:
         now = time.time()

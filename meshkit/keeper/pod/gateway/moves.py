@@ -15,8 +15,9 @@ from functools import partial
 
 from meshkit.consul.names import GATEWAY
 from meshkit.keeper.pod.gateway.catalog import GatewayCatalog, Move
-from meshkit.keeper.pod.gateway.objects import GatewayObjects
+from meshkit.keeper.pod.gateway.registration import MOVED
 from meshkit.keeper.pod.gateway.relay import Relay
+from meshkit.keeper.pod.objects import ClusterObjects
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.gateways import Address
@@ -34,6 +35,7 @@ CONFIRMED_S = 600.0
 class MoveAnnouncement:
     """The primary's task that writes its address into each secondary that has another one."""
 
+    objects: ClusterObjects
     catalog: GatewayCatalog
     _confirmed: dict[str, tuple[Address, float]] = field(default_factory=dict)
     _unavailable: set[str] = field(default_factory=set)
@@ -51,20 +53,21 @@ class MoveAnnouncement:
         yield MetricFamily(
             "meshkit_gateway_move_pending",
             "gauge",
-            "Whether a reachable secondary has an old address of the primary's mesh gateway.",
+            "Whether a secondary has not confirmed the new address of the primary's mesh gateway.",
             [((("dst_cluster", name),), int(is_pending)) for name, is_pending in results.items()],
         )
 
     def _announce(self, current: Address, secondary: str) -> bool:
-        """Write or delete the move in a secondary. Return whether the secondary is known to have an old address."""
+        """Write or delete the move in a secondary. Return whether the secondary may have an old address."""
         confirmed, until = self._confirmed.get(secondary, (None, 0.0))
         if confirmed == current and time.monotonic() < until:
             return False
-        self._confirmed.pop(secondary, None)
         move = None
         try:
             known = self.catalog.read_addresses(secondary).get(self.catalog.datacenter, current)
             move = None if known == current else Move(old=known, new=current)
+            if move:
+                self._confirmed.pop(secondary, None)
             if move != self.catalog.read_move(secondary):
                 self.catalog.write_move(secondary, move)
                 log_event("move_announced" if move else "move_ended", datacenter=secondary, address=str(current))
@@ -72,18 +75,23 @@ class MoveAnnouncement:
             if secondary not in self._unavailable:
                 log_event("secondary_unavailable", datacenter=secondary, error=str(error))
             self._unavailable.add(secondary)
-        else:
-            self._unavailable.discard(secondary)
-            if move is None:
-                self._confirmed[secondary] = current, time.monotonic() + CONFIRMED_S
+            # Restarted servers of the primary reach no secondary until it calls them, which needs the new address.
+            return move is not None or (confirmed != current and self._has_moved())
+        self._unavailable.discard(secondary)
+        if move is None:
+            self._confirmed[secondary] = current, time.monotonic() + CONFIRMED_S
         return move is not None
+
+    def _has_moved(self) -> bool:
+        """Return whether the primary's address differs from that in the Helm values."""
+        return bool(self.objects.read_data(gateways.CONFIG_MAP).get(MOVED))
 
 
 @dataclass
 class AddressList:
     """The task that stores all addresses for scheduled probes. Only the light chart's secondaries have a relay."""
 
-    objects: GatewayObjects
+    objects: ClusterObjects
     catalog: GatewayCatalog
     primary: str
     relay: Relay | None = None

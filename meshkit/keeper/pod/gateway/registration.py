@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.keeper.pod.gateway.catalog import GatewayCatalog
-from meshkit.keeper.pod.gateway.objects import GatewayObjects, get_host, is_wrongly_public
+from meshkit.keeper.pod.objects import ClusterObjects, get_host, is_wrongly_public
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.kubernetes import Object
 from meshkit.pods.inside.log import log_event
@@ -25,7 +25,7 @@ MOVED = "moved"
 class GatewayRegistration:
     """The task that repairs the gateway's entry in the catalog."""
 
-    objects: GatewayObjects
+    objects: ClusterObjects
     catalog: GatewayCatalog
     name = "gateway-registration"
 

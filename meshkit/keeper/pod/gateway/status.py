@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from meshkit.consul.names import GATEWAY, GATEWAY_SERVICE
-from meshkit.keeper.pod.gateway.objects import GatewayObjects, get_host
+from meshkit.keeper.pod.objects import ClusterObjects, get_host
 from meshkit.keeper.pod.settings import Settings
 from meshkit.pods.inside import gateways
 from meshkit.pods.inside.prometheus import MetricFamily
@@ -16,7 +16,7 @@ from meshkit.pods.inside.prometheus import MetricFamily
 class GatewayStatus:
     """The task that compares the load balancer's address with the stored list, so it also works without Consul."""
 
-    objects: GatewayObjects
+    objects: ClusterObjects
     settings: Settings
     name = "gateway-status"
 

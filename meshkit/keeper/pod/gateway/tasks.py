@@ -5,27 +5,25 @@ from __future__ import annotations
 from meshkit.keeper.pod.consul import ConsulClient
 from meshkit.keeper.pod.gateway.catalog import GatewayCatalog
 from meshkit.keeper.pod.gateway.moves import AddressList, MoveAnnouncement
-from meshkit.keeper.pod.gateway.objects import GatewayObjects
 from meshkit.keeper.pod.gateway.registration import GatewayRegistration
 from meshkit.keeper.pod.gateway.relay import Relay
 from meshkit.keeper.pod.gateway.status import GatewayStatus
+from meshkit.keeper.pod.objects import ClusterObjects
 from meshkit.keeper.pod.settings import Settings
 from meshkit.keeper.pod.tasks import Task
-from meshkit.pods.inside.kubernetes import ApiClient
 
 TOKEN_FILE = "/secrets/gateway/value"  # noqa: S105 - a path
 
 
-def create_gateway_tasks(settings: Settings, api: ApiClient) -> list[Task]:
+def create_gateway_tasks(settings: Settings, objects: ClusterObjects) -> list[Task]:
     """Return the tasks, and start the relay in a secondary of the light chart."""
-    objects = GatewayObjects(api, settings.namespace)
     catalog = GatewayCatalog(ConsulClient(settings, TOKEN_FILE), settings.datacenter)
     tasks: list[Task] = [GatewayStatus(objects, settings)]
     relay = None
     if settings.registers_gateway:
         tasks.append(GatewayRegistration(objects, catalog))
         if settings.datacenter == settings.primary:
-            tasks.append(MoveAnnouncement(catalog))
+            tasks.append(MoveAnnouncement(objects, catalog))
         else:
             relay = Relay()
             relay.start()

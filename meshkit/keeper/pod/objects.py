@@ -1,4 +1,4 @@
-"""Read the mesh gateway's Kubernetes objects, and write the ConfigMap with the gateways' addresses."""
+"""Read the objects in Consul's namespace, and write the ConfigMap with the gateways' addresses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from meshkit.pods.inside.kubernetes import ApiClient, Object
 OPTIONS = "meshkit.dev/gateway"
 
 
-class GatewayObjects:
+class ClusterObjects:
     """The objects in Consul's namespace. All methods can raise ProgramError."""
 
     def __init__(self, api: ApiClient, namespace: str) -> None:
