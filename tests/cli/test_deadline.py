@@ -116,8 +116,11 @@ def test_day_is_that_of_servers_that_have_not_loaded_their_secret(meshkit, mesh,
 
 
 @pytest.mark.usefixtures("mesh")
-def test_command_of_day_selects_same_federation(meshkit):
-    assert "run: meshkit rotate --federation mesh certificates" in meshkit("status", "--federation", "mesh").out
+def test_command_of_day_has_same_kubeconfig(meshkit, tmp_path, monkeypatch):
+    file = tmp_path / "clusters.yaml"
+    file.touch()
+    monkeypatch.setenv("KUBECONFIG", str(file))  # which the option would otherwise leave changed
+    assert f"run: meshkit --kubeconfig {file} rotate certificates" in meshkit("--kubeconfig", str(file), "status").out
 
 
 @pytest.mark.parametrize("secret", ["certificates", "ca"])

@@ -43,7 +43,7 @@ server:
       cpu: null
   nodeSelector: 'kubernetes.io/os: linux'
   extraConfig: '{"disable_update_check": true, "retry_interval_wan": "3s", "auto_reload_config":
-    true}'
+    true, "reconnect_timeout_wan": "87600h", "server_rejoin_age_max": "87600h"}'
   extraContainers:
   - name: shutdown-delay
     image: hashicorp/consul:2.0.3

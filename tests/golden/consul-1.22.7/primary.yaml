@@ -262,6 +262,7 @@ data:
         "server": 8300
       },
       "primary_datacenter": "aks",
+      "reconnect_timeout_wan": "87600h",
       "recursors": [],
       "retry_interval": "1s",
       "retry_interval_wan": "250ms",

@@ -383,7 +383,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [services]
-    resourceNames: [meshkit-mesh-gateway]
+    resourceNames: [meshkit-mesh-gateway, meshkit-dns]
     verbs: [get]
   - apiGroups: [""]
     resources: [configmaps, services]

@@ -305,6 +305,7 @@ data:
         "consul-primary-relay.consul.svc:8443"
       ],
       "primary_gateways_interval": "1s",
+      "reconnect_timeout_wan": "87600h",
       "recursors": [],
       "retry_interval": "1s",
       "retry_interval_wan": "250ms",

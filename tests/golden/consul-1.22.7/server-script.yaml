@@ -4,6 +4,7 @@ consul/secret-config/optional.json:
   federation_state_anti_entropy_sync_interval: 2s
   performance:
     enable_xds_load_balancing: false
+  server_rejoin_age_max: 87600h
 consul/secret-config/secrets.json:
   acl:
     tokens:
