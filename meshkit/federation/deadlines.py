@@ -113,4 +113,6 @@ def _find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
     keeper = kube.get(Ref("Deployment", names.KEEPER, datacenter.namespace))
     if keeper is None:
         return "the keeper is not installed"
+    if get_value(keeper, "spec.replicas") == 0:
+        return "the keeper has 0 replicas"
     return "" if get_value(keeper, "status.readyReplicas") else "the keeper is not ready"

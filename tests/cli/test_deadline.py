@@ -70,6 +70,13 @@ def test_stopped_renewal_moves_day_until_federate_repairs_it(meshkit, mesh, dele
     assert read_status(meshkit) == ("2031-05-02", set())
 
 
+def test_federate_starts_keeper_with_0_replicas(meshkit, mesh):
+    mesh.clusters["eks"].patch(KEEPER, {"spec": {"replicas": 0}})
+    assert "the keeper has 0 replicas" in meshkit("status").out
+    assert meshkit("federate").code == 0
+    assert read_status(meshkit) == ("2031-05-02", set())
+
+
 def test_unreachable_cluster_leaves_day_unknown(meshkit, mesh):
     mesh.clusters["eks"].faults.unreachable = True
     assert json.loads(meshkit("status", "-o", "json").out)["deadline"] is None

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.backends.kube_paths import KINDS
+from meshkit.consul.names import KEEPER
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.federation.context import Context
@@ -18,7 +19,7 @@ from meshkit.model.federation import Datacenter
 def find_changes(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
     """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
     return [
-        Change("create", str(ref), datacenter.name, f"deleted from Helm release {release.name}")
+        Change("create", str(ref), datacenter.name, f"deleted or stopped in Helm release {release.name}")
         for release in _list_releases(context, datacenter, addresses)
         for ref in _find_missing(context, datacenter, release)
     ]
@@ -51,7 +52,11 @@ def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec
         if not releases.is_hook(each)
     ]
     found = call_each(context.kube[datacenter.name].get, refs)
-    return [ref for ref, item in zip(refs, found, strict=True) if item is None]
+    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped_keeper(ref, item)]
+
+
+def _is_stopped_keeper(ref: Ref, item: Manifest) -> bool:
+    return (ref.kind, ref.name) == ("Deployment", KEEPER) and item["spec"]["replicas"] == 0
 
 
 def _get_kind(manifest: Manifest) -> str:
