@@ -22,6 +22,7 @@ jobs:
           - --area expose
           - --area verdict
           - --area unattended
+          - --area soak
           - --area databases
           - --area deploy
           - --area gitops
