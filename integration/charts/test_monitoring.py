@@ -97,6 +97,7 @@ def test_rules_contain_thresholds_from_values() -> None:
     files = (CHARTS / "mesh-probe" / "files").glob("*rules.yaml")
     assert len(rules) == sum(path.read_text().count("- alert: ") for path in files)
     assert {name: rule["for"] for name, rule in rules.items() if rule["for"] != "3s"} == {
+        "MeshDnsForwardingDown": "5m",
         "MeshGatewayAddressOutdated": "5m",
         "MeshGatewayObjectMissing": "5m",
         "MeshRenewalStopped": "1d",
