@@ -385,6 +385,8 @@ def program_deleted(shop):
 def own_policy_deleted(shop):
     shop.kubectl(shop.near, CALLING, "delete", f"networkpolicy/{PROXY}")
     yield
+    for name in shop.list_exposures():  # no test has shown yet that the new policy isolates them
+        shop.lab.meshkit("expose", "verify", f"{SERVING}/{name}")
 
 
 @add(THREATS, "proxies_task_failed", alert=TASK)
