@@ -51,7 +51,7 @@ def read_renewal(kube: Kube, datacenter: Datacenter, ca: str, server: str, now: 
 
 
 def limit_to_served(state: RenewalState, consul: Consul, datacenter: Datacenter) -> RenewalState:
-    """Return the state with the end of the servers' certificate, if the keeper may have found it to be older."""
+    """Limit the deadline to the certificate in use while the keeper fails, because it can be older than the Secret."""
     if not state.keeper_problem or state.deadline is None:
         return state
     try:

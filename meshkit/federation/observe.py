@@ -134,7 +134,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
         envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
-        certificates=tuple(_create_certificates(ca, server, time)),
+        certificates=tuple(_inspect_certificates(ca, server, time)),
         renewal=deadlines.read_renewal(kube, dc, ca, server, time),
     )
 
@@ -178,7 +178,7 @@ def _resolve(context: Context, address: str) -> tuple[str, ...]:
     return (address,) if address else ()
 
 
-def _create_certificates(ca: str, server: str, now: datetime) -> Iterator[CertificateState]:
+def _inspect_certificates(ca: str, server: str, now: datetime) -> Iterator[CertificateState]:
     for name, pem in ((CA, ca), (SERVER_CERT, server)):
         if pem:
             info = inspect.inspect(pem)

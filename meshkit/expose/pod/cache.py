@@ -19,6 +19,7 @@ MAX_SKEW_S = 5.0
 """A stored time that lies further in the future doesn't count against intentions that Consul has just returned."""
 
 FRESH_S = 15.0
+"""The age up to which the proxy's own intentions count as just returned."""
 
 
 class CacheUpdater:

@@ -105,7 +105,8 @@ def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | No
     parts = (values.get("nodes") or {}, *values.get("jobs", ()))
     if not dc.has_keeper:
         _set_addresses(context, _list_gateway_probes(values, *parts))
-    return values if values != installed or (has_old_program and _list_gateway_probes(*parts)) else None
+    needs_program = has_old_program and bool(_list_gateway_probes(*parts))
+    return values if needs_program or values != installed else None
 
 
 def _list_gateway_probes(*parts: Mapping[str, Any]) -> list[dict[str, Any]]:

@@ -7,7 +7,7 @@ from meshkit.expose.pod.names import PROXY, UNREACHABLE
 from meshkit.expose.pod.status import is_failing
 from meshkit.kubernetes import get_condition, get_value
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.trace.exposed.causes.renewal import describe_rest, is_broken_by_expiry, is_through_mesh, list_expired
+from meshkit.trace.exposed.causes.renewal import describe_time_left, is_broken_by_expiry, is_through_mesh, list_expired
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
@@ -35,7 +35,7 @@ def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
         for task, text in sorted(errors.items()):
             if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
-                rest = f"; {describe_rest(side)}" if task == "consul" and side.ready else ""
+                rest = f"; {describe_time_left(side)}" if task == "consul" and side.ready else ""
                 yield Detection(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
 
 

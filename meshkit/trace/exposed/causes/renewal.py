@@ -45,7 +45,7 @@ def _detect_unsigned(evidence: ExposedEvidence) -> Detections:
         is_primary = name == side.primary
         until = "" if is_primary else f" until the primary {side.primary} returns"
         yield Detection(
-            f"{name} can't sign certificates{until}; {describe_rest(side)} (Consul: {min(reasons)})",
+            f"{name} can't sign certificates{until}; {describe_time_left(side)} (Consul: {min(reasons)})",
             hop=hop,
             severity="error" if not side.ready or is_broken_by_expiry(evidence, side) else "warning",
             fix="check the servers and their CA: meshkit check --deep" if is_primary else "",
@@ -57,7 +57,7 @@ def _get_ends(side: Proxies) -> dict[str, datetime]:
     return {pod: datetime.fromisoformat(text) for pod, text in texts.items() if text}
 
 
-def describe_rest(side: Proxies) -> str:
+def describe_time_left(side: Proxies) -> str:
     """Return how long the calls that need a valid certificate keep working."""
     end = min(_get_ends(side).values(), default=None)
     if end is None or side.now is None:
