@@ -7,7 +7,10 @@ import pytest
 from clusters import CUTS_LINKS
 from expose.apps import CALLING, SERVING
 from pasting.shell import paste
-from verdict.breakages import CALLER_FAULTS, DOWN, OUTAGES, THREATS
+from verdict.breaking.base import DOWN
+from verdict.breaking.caller_faults import CALLER_FAULTS
+from verdict.breaking.outages import OUTAGES
+from verdict.breaking.threats import THREATS
 from verdict.monitoring import WAITING_S
 from verdict.shop import SERVICES
 

@@ -1,113 +1,29 @@
-"""Break the paths of exposures in real clusters. Each function yields, and then undoes what no hint repairs."""
+"""Cause faults that fail the calls of an exposure."""
 
 import base64
-import json
 import os
 import signal
-from collections.abc import Callable
-from contextlib import contextmanager
-from dataclasses import dataclass
 
 from expose.apps import CALLING, SERVING
-from federation.mesh import wait_for
 from tracing.world import envoy_of
-from verdict.shop import PORTS, SERVICES, create_service
+from verdict.breaking.base import (
+    ABSENT,
+    DEPLOYMENT,
+    PROXY,
+    add,
+    change_import,
+    changed,
+    denied,
+    get_identities,
+    list_proxies,
+    scaled_to_zero,
+    wait_for_proxies,
+    with_config,
+    with_port,
+)
+from verdict.shop import PORTS, create_service
 
-from meshkit.expose.proxy_config import get_identity
-from meshkit.model.exposure import Place
-
-PROXY = "meshkit-proxy"
-DEPLOYMENT = f"deployment/{PROXY}"
-DOWN = "MeshExposureDown"
-ABSENT = "MeshExposureProxiesAbsent"
-REPAIR = "MeshProxyNeedsRepair"
-TASK = "MeshProxyTaskFailing"
-
-
-@dataclass(frozen=True)
-class Breakage:
-    """A fault. ``code`` is the cause that the views report, and ``traced`` a more exact one that a trace finds.
-
-    ``call`` is the client's call. With ``is_repaired``, the hint of ``status`` must repair the fault.
-    """
-
-    run: Callable
-    code: str
-    call: str = "web"
-    alert: str = DOWN
-    traced: str = ""
-    is_repaired: bool = False
-
-
-OUTAGES, THREATS, CALLER_FAULTS = {}, {}, {}
-"""By name: faults that fail calls, faults that leave them working, and faults that the proxies can't see."""
-
-
-def add(group, code, **fields):
-    def decorate(function):
-        group[function.__name__] = Breakage(contextmanager(function), code, **fields)
-        return function
-
-    return decorate
-
-
-def list_proxies(shop, datacenter=None, namespace=CALLING):
-    return shop.read(datacenter or shop.near, namespace, "pods", "-l", "meshkit.dev/proxy")["items"]
-
-
-def wait_for_proxies(shop):
-    shop.kubectl(shop.near, CALLING, "rollout", "status", DEPLOYMENT)
-    wait_for(lambda: len(list_proxies(shop)) == 2, "the end of old proxies")
-
-
-def get_identities(shop):
-    return get_identity(Place(shop.near, CALLING)), get_identity(Place(shop.far, SERVING))
-
-
-@contextmanager
-def changed(shop, datacenter, namespace, name, change):
-    """Patch an object, and restore the values afterwards. ``change`` has one key, and keys below it."""
-    ((part, values),) = change.items()
-    before = shop.read(datacenter, namespace, name)[part]
-    shop.patch(datacenter, namespace, name, change)
-    try:
-        yield
-    finally:
-        shop.patch(datacenter, namespace, name, {part: {key: before.get(key) for key in values}})
-
-
-def with_port(shop, service, **fields):
-    return changed(shop, shop.far, SERVING, f"service/{service}", {"spec": {"ports": [SERVICES[service] | fields]}})
-
-
-def with_config(shop, datacenter, namespace, change):
-    config = json.loads(shop.read(datacenter, namespace, f"configmap/{PROXY}")["data"]["config.json"])
-    change(config)
-    return changed(shop, datacenter, namespace, f"configmap/{PROXY}", {"data": {"config.json": json.dumps(config)}})
-
-
-def change_import(shop, service, **fields):
-    (port,) = shop.read(shop.near, CALLING, f"service/{service}")["spec"]["ports"]
-    shop.patch(shop.near, CALLING, f"service/{service}", {"spec": {"ports": [port | fields]}})
-
-
-@contextmanager
-def scaled_to_zero(shop, datacenter, namespace, name):
-    with changed(shop, datacenter, namespace, name, {"spec": {"replicas": 0}}):
-        yield
-    shop.kubectl(datacenter, namespace, "rollout", "status", name)
-
-
-@contextmanager
-def denied(shop, datacenter, namespace, direction, selector):
-    spec = {"podSelector": {"matchLabels": selector}, "policyTypes": [direction]}
-    policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny"}, "spec": spec}
-    shop.apply(datacenter, namespace, policy)
-    try:
-        yield
-    finally:
-        shop.kubectl(datacenter, namespace, "delete", "networkpolicy/deny")
-
+OUTAGES = {}
 
 # The name that callers use
 
@@ -352,99 +268,3 @@ def link_cut(shop):
         yield
     finally:
         shop.lab.meshkit("lab", "heal", *shop.lab.names)
-
-
-# Faults that leave the calls working
-
-
-@add(THREATS, "proxies_token_rejected", alert=REPAIR, is_repaired=True)
-def token_replaced(shop):
-    shop.patch(shop.near, CALLING, f"secret/{PROXY}", {"data": {"token": base64.b64encode(b"none").decode()}})
-    yield
-
-
-@add(THREATS, "proxies_consul_failed", alert=TASK)
-def consul_unreachable(shop):
-    with with_config(shop, shop.near, CALLING, lambda config: config.update(consul="127.0.0.1:1")):
-        yield
-
-
-@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
-def cache_deleted(shop):
-    shop.kubectl(shop.near, CALLING, "delete", f"secret/{PROXY}-cache")
-    yield
-
-
-@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
-def program_deleted(shop):
-    shop.kubectl(shop.near, CALLING, "delete", f"configmap/{PROXY}-program")
-    yield
-
-
-@add(THREATS, "proxies_object_missing", alert=REPAIR, is_repaired=True)
-def own_policy_deleted(shop):
-    shop.kubectl(shop.near, CALLING, "delete", f"networkpolicy/{PROXY}")
-    yield
-    for name in shop.list_exposures():  # no test has shown yet that the new policy isolates them
-        shop.lab.meshkit("expose", "verify", f"{SERVING}/{name}")
-
-
-@add(THREATS, "proxies_task_failed", alert=TASK)
-def rules_damaged(shop):
-    with changed(shop, shop.near, CALLING, "configmap/meshkit-traffic", {"data": {"config.json": "{"}}):
-        yield
-
-
-@add(THREATS, "proxies_account_rejected", alert=REPAIR)
-def permissions_removed(shop):
-    role = shop.read(shop.near, CALLING, f"role/{PROXY}")
-    shop.patch(
-        shop.near, CALLING, f"role/{PROXY}", {"rules": [r for r in role["rules"] if "services" not in r["resources"]]}
-    )
-    yield
-    shop.patch(shop.near, CALLING, f"role/{PROXY}", {"rules": role["rules"]})
-
-
-@add(THREATS, "proxies_config_rejected", alert=TASK)
-def envoy_rejects_configuration(shop):
-    with with_config(shop, shop.near, CALLING, lambda config: config["limits"].update(window_bytes=1)):
-        yield
-
-
-@add(THREATS, "application_no_pods", call="both", alert="MeshExposureDegraded")
-def one_of_two_datacenters_has_no_pods(shop):
-    with changed(shop, shop.far, SERVING, "service/both", {"spec": {"selector": {"app": "other"}}}):
-        yield
-
-
-@add(THREATS, "application_refuses", call="both", alert="MeshExposureDegraded")
-def spare_datacenter_refuses(shop):
-    with with_port(shop, "both", targetPort=PORTS["closed"]):
-        yield
-
-
-@add(THREATS, "port_changed", alert="")
-def port_changed(shop):
-    with with_port(shop, "web", port=81):
-        yield
-
-
-# Faults that only a trace finds
-
-
-@add(CALLER_FAULTS, "caller_egress_denied")
-def policy_denies_client(shop):
-    with denied(shop, shop.near, CALLING, "Egress", {"app": "client"}):
-        yield
-
-
-@add(CALLER_FAULTS, "jwt_required", call="anonymous")
-def client_sends_no_token(shop):
-    del shop
-    yield
-
-
-@add(CALLER_FAULTS, "application_rejects_proxy", call="redis")
-def server_greets_with_error(shop):
-    with with_port(shop, "redis", targetPort=PORTS["mysql"]):
-        yield
