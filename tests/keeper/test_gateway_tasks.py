@@ -163,6 +163,16 @@ def test_unreachable_secondary_is_reported_only_until_it_confirms_a_new_address(
     assert run(task) == run(task) == []
 
 
+def test_confirmation_survives_restart_of_keeper_but_not_next_move(api):
+    register(api)
+    catalog = Catalog("aks", {"aks": {"aks": NEW, "eks": OTHER}, "eks": {"aks": NEW}})
+    run(MoveAnnouncement(api.objects, catalog))
+    del catalog.lists["eks"]
+    assert run(MoveAnnouncement(api.objects, catalog)) == []
+    catalog.lists["aks"]["aks"] = Address("192.0.2.4", 443)
+    assert run(MoveAnnouncement(api.objects, catalog)) == [("meshkit_gateway_move_pending", "eks")]
+
+
 def test_primary_asks_a_current_secondary_again_after_the_next_move(api):
     catalog = Catalog("aks", {"aks": {"aks": OLD, "eks": OTHER}, "eks": {"aks": OLD}})
     task = MoveAnnouncement(api.objects, catalog)

@@ -30,6 +30,9 @@ THREADS = 8
 CONFIRMED_S = 600.0
 """Seconds until the primary asks a secondary with the current address again. A restore can bring back an old one."""
 
+CONFIRMED = "confirmed"
+"""The key with the address that each secondary has confirmed after a move. A restarted keeper reads it."""
+
 
 @dataclass
 class MoveAnnouncement:
@@ -37,7 +40,8 @@ class MoveAnnouncement:
 
     objects: ClusterObjects
     catalog: GatewayCatalog
-    _confirmed: dict[str, tuple[Address, float]] = field(default_factory=dict)
+    _confirmed: dict[str, Address] = field(default_factory=dict)
+    _due: dict[str, float] = field(default_factory=dict)
     _unavailable: set[str] = field(default_factory=set)
     name = "gateway-announcement"
 
@@ -48,19 +52,29 @@ class MoveAnnouncement:
         current = others.pop(primary, None)
         if current is None:
             return
+        stored = self.objects.read_data(gateways.CONFIG_MAP)
+        self._confirmed = self._confirmed or gateways.parse_addresses(stored.get(CONFIRMED, ""))
+        has_moved = bool(stored.get(MOVED))
+        announce = partial(self._announce, current, has_moved=has_moved)
         with ThreadPoolExecutor(THREADS) as pool:
-            results = dict(zip(others, pool.map(partial(self._announce, current), others), strict=True))
+            results = dict(zip(others, pool.map(announce, others), strict=True))
         yield MetricFamily(
             "meshkit_gateway_move_pending",
             "gauge",
             "Whether a secondary has not confirmed the new address of the primary's mesh gateway.",
             [((("dst_cluster", name),), int(is_pending)) for name, is_pending in results.items()],
         )
+        confirmed = gateways.format_addresses(self._confirmed) if has_moved else ""
+        if confirmed != stored.get(CONFIRMED, ""):
+            self.objects.store(CONFIRMED, confirmed)
 
-    def _announce(self, current: Address, secondary: str) -> bool:
-        """Write or delete the move in a secondary. Return whether the secondary may have an old address."""
-        confirmed, until = self._confirmed.get(secondary, (None, 0.0))
-        if confirmed == current and time.monotonic() < until:
+    def _announce(self, current: Address, secondary: str, *, has_moved: bool) -> bool:
+        """Write or delete the move in a secondary. Return whether the secondary may have an old address.
+
+        ``has_moved`` is whether the primary's address differs from that in the Helm values.
+        """
+        confirmed = self._confirmed.get(secondary)
+        if confirmed == current and time.monotonic() < self._due.get(secondary, 0.0):
             return False
         move = None
         try:
@@ -76,15 +90,12 @@ class MoveAnnouncement:
                 log_event("secondary_unavailable", datacenter=secondary, error=str(error))
             self._unavailable.add(secondary)
             # Restarted servers of the primary reach no secondary until it calls them, which needs the new address.
-            return move is not None or (confirmed != current and self._has_moved())
+            return move is not None or (confirmed != current and has_moved)
         self._unavailable.discard(secondary)
         if move is None:
-            self._confirmed[secondary] = current, time.monotonic() + CONFIRMED_S
+            self._confirmed[secondary] = current
+            self._due[secondary] = time.monotonic() + CONFIRMED_S
         return move is not None
-
-    def _has_moved(self) -> bool:
-        """Return whether the primary's address differs from that in the Helm values."""
-        return bool(self.objects.read_data(gateways.CONFIG_MAP).get(MOVED))
 
 
 @dataclass
