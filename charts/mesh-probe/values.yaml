@@ -63,7 +63,7 @@ keeper:
     registers: false
     aclToken: {secretName: "", secretKey: token}
   resources:
-    requests: {cpu: 5m, memory: 32Mi}
+    requests: {cpu: 20m, memory: 32Mi}
     limits: {memory: 128Mi}
 monitoring:
   # Add annotations by which Prometheus finds pods, unless there is a ServiceMonitor.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import uuid
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,6 +51,12 @@ class FluxRepository:
         with suppress(DeadlineError):  # the assertion shows the reasons
             wait_for(lambda: not self._list_pending(commit), "Flux")
         assert self._list_pending(commit) == []
+
+    def force(self, cluster: str, release: str) -> None:
+        """Set the annotations that ``flux reconcile helmrelease RELEASE --force`` sets."""
+        token = uuid.uuid4()
+        requests = [f"reconcile.fluxcd.io/{key}={token}" for key in ("requestedAt", "forceAt")]
+        self._kubectl(cluster, "annotate", f"helmrelease/{release}", "--overwrite", *requests)
 
     def prune(self) -> None:
         """Delete all rendered objects at once, as Flux does when they are removed from git."""

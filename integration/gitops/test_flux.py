@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -71,6 +72,14 @@ def test_flux_installs_updates_and_removes_federation(unfederated: Mesh, reposit
     assert repository.read_failures() == {}
     assert read_generations(mesh) == {"1"}
     assert read_uids(mesh, "pods") == pods
+
+    # The alerts name this repair for deleted objects.
+    secondary = mesh.names[1]
+    for release, deleted in {"consul": "service/consul-mesh-gateway", "mesh-probe": "deployment/mesh-keeper"}.items():
+        mesh.kubectl(secondary, "delete", deleted)
+        repository.force(secondary, release)
+        wait_for(partial(mesh.kubectl, secondary, "get", deleted, "--ignore-not-found"), f"a new {deleted}")
+    mesh.wait_until_healthy()
 
     repository.render("--gateways=2")
     repository.publish()

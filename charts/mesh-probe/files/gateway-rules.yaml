@@ -19,4 +19,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the {{ $labels.object }} is missing in {{ $labels.src_cluster }}"
-          description: "With Flux, first reconcile meshkit's HelmReleases with --force. Re-create the object: meshkit federate"
+          description: >-
+            With Flux, first run `flux reconcile helmrelease consul --force` and
+            `flux reconcile helmrelease mesh-probe --force` in that cluster. Re-create the object: meshkit federate

@@ -33,18 +33,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the task {{ $labels.task }} of the keeper in {{ $labels.src_cluster }} fails"
-          description: "The log of the Deployment mesh-keeper has the reason. With Flux, first reconcile meshkit's HelmReleases with --force. To restore meshkit's objects and certificates, run: meshkit federate"
+          description: "The log of the Deployment mesh-keeper has the reason. With Flux, first run `flux reconcile helmrelease mesh-probe --force` in that cluster. To restore meshkit's objects and certificates, run: meshkit federate"
       - alert: MeshKeeperAbsent
         expr: absent(meshkit_keeper_task_failing{src_cluster="@source@"}) and on () vector(@keeper@) == 1
         for: @down@
         labels: {severity: warning}
         annotations:
           summary: "Prometheus gets no metrics from the keeper in @source@"
-          description: "Check that monitoring.namespaces contains the namespace of Prometheus. With Flux, first reconcile meshkit's HelmReleases with --force. To install the keeper again, run: meshkit federate"
+          description: "Check that monitoring.namespaces contains the namespace of Prometheus. With Flux, first run `flux reconcile helmrelease mesh-probe --force` in that cluster. To install the keeper again, run: meshkit federate"
       - alert: MeshRenewalStopped
         expr: absent(meshkit_keeper_task_failing{src_cluster="@source@", task="renewal"} == 0) and on () vector(@keeper@) == 1
         for: 1d
         labels: {severity: critical, src_cluster: "@source@"}
         annotations:
           summary: "for a day, no keeper in @source@ has reported that it can renew the server certificate"
-          description: "meshkit status shows when the mesh stops. With Flux, first reconcile meshkit's HelmReleases with --force. To restore the keeper and its Secrets, run: meshkit federate"
+          description: "meshkit status shows when the mesh stops. With Flux, first run `flux reconcile helmrelease mesh-probe --force` in that cluster. To restore the keeper and its Secrets, run: meshkit federate"
