@@ -30,7 +30,7 @@ AUTOSCALER_STATUS = Ref("ConfigMap", "cluster-autoscaler-status", "kube-system")
 
 
 PROBE = ("60m", "160Mi")
-KEEPER = ("5m", "32Mi")
+KEEPER = ("20m", "32Mi")
 """The CPU and memory requests of the two pods of charts/mesh-probe."""
 
 

@@ -795,7 +795,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 5m
+              cpu: 20m
               memory: 32Mi
           volumeMounts:
             - {name: keeper, mountPath: /keeper, readOnly: true}
