@@ -134,7 +134,7 @@ def _list_workloads(context: Context, dc: Datacenter, release: ReleaseSpec) -> l
     try:
         rendered = context.helm(dc.name).template(release.name, dc.namespace, release.chart, release.values)
     except MeshkitError as error:
-        raise chart_values.create_chart_error(dc, error) from error
+        raise chart_values.create_chart_error(dc, error, release.name) from error
     selected = admission_objects.select_workloads(rendered, release.name, dc.namespace)
 
     def compare(manifest: Manifest) -> Workload:

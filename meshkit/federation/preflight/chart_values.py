@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
+from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import MeshkitError
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
@@ -13,6 +14,8 @@ from meshkit.federation.install import releases
 from meshkit.model.federation import Datacenter
 
 _FAILED = re.compile(r"execution error at \((?P<place>[^)]*)\): (?P<text>.*?)(?:\s*Use --debug flag .*)?\Z", re.DOTALL)
+_SCHEMA = "values don't meet the specifications of the schema"
+_VIOLATION = re.compile(r"^ *- (.+)$", re.MULTILINE)
 _KEY = re.compile(r"\b[a-zA-Z][\w-]*(?:\.[a-zA-Z][\w-]*)+")
 
 
@@ -47,15 +50,20 @@ def _render(context: Context, datacenter: Datacenter) -> MeshkitError | None:
     return None
 
 
-def create_chart_error(datacenter: Datacenter, error: MeshkitError) -> MeshkitError:
-    """Return the chart's ``fail`` message as an error. The hint names the user's values that caused the message."""
-    found = _FAILED.search(f"{error.text}\n{error.detail}".strip())
+def create_chart_error(datacenter: Datacenter, error: MeshkitError, release: str = CONSUL_RELEASE) -> MeshkitError:
+    """Return the message of a chart's schema or ``fail`` as an error. The hint names the user's values behind it."""
+    output = f"{error.text}\n{error.detail}".strip()
+    key, given = ("values", datacenter.values) if release == CONSUL_RELEASE else ("probe", datacenter.probe)
+    prefix = f"datacenters.{datacenter.name}.{key}"
+    if given and _SCHEMA in output and (violations := dict.fromkeys(_VIOLATION.findall(output))):
+        text = f"the chart rejects its values: {'; '.join(violations)}"
+        return MeshkitError(text, hint=f"correct {prefix} in your mesh.yaml", scope=datacenter.name)
+    found = _FAILED.search(output)
     if found is None:
         return error
     text = " ".join(found["text"].split())
-    prefix = f"datacenters.{datacenter.name}.values"
     paths = dict.fromkeys(_KEY.findall(text))
-    named = ", ".join(f"{prefix}.{path}" for path in paths if _is_set(datacenter.values, path))
+    named = ", ".join(f"{prefix}.{path}" for path in paths if _is_set(given, path))
     return MeshkitError(
         f"the chart rejects its values: {text}",
         hint=f"correct {named}" if named else f"correct {prefix}. For the rules, see the chart's {found['place']}",
