@@ -47,16 +47,9 @@ def permissions_for_another_path(world: World) -> Iterator[None]:
     world.lab.meshkit("allow", world.source.name, there)
 
 
-@breakage("token_lost", "control plane", "any")
-def gateway_token_lost(world: World) -> Iterator[None]:
-    _forget(world, "mesh-gateway")
-    yield
-    world.lab.meshkit("federate", *world.lab.names)
-
-
 @breakage("replication_stopped", "control plane", "any")
 def replication_stopped(world: World) -> Iterator[None]:
-    _forget(world, "replication")
+    delete_token(world, "replication")
     secondary = next(dc.name for dc in world.context.federation.secondaries)
     world.wait_for(
         lambda: (
@@ -89,7 +82,7 @@ def protocol_not_replicated(world: World) -> Iterator[None]:
         world.no_config("service-defaults", world.destination.name)
 
 
-def _forget(world: World, name: str) -> None:
+def delete_token(world: World, name: str) -> None:
     """Delete a token in the primary."""
     held = world.context.state.secrets()
     assert held

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 
+from tracing.breaking.access import delete_token
 from tracing.breaking.breakage import breakage
 from tracing.world import World, frozen
 
@@ -43,6 +44,17 @@ def server_of_the_source_hangs(world: World) -> Iterator[None]:
     with frozen(world.server(world.source.datacenter)):
         yield
     world.whole()
+
+
+@breakage("token_lost", "control plane", "any")
+def gateway_token_lost(world: World) -> Iterator[None]:
+    """Delete the gateways' token. The repair restarts the servers, or the gateways would keep their endpoints."""
+    delete_token(world, "mesh-gateway")
+    yield
+    world.lab.meshkit("federate", *world.lab.names)
+    world.whole()
+    with world.replaced(world.destination.address, port=1):
+        assert not world.answers()
 
 
 @breakage("server_ca_differs", "control plane", "any")

@@ -14,7 +14,7 @@ from meshkit.federation import components
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
-from meshkit.federation.install import gateway_replacement, programs, releases, timers, workloads
+from meshkit.federation.install import gateway_replacement, lost_tokens, programs, releases, timers, workloads
 from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.federation.steps import gateways
 from meshkit.model.changes import Change
@@ -67,6 +67,7 @@ def act(context: Context) -> None:
         context.each(prepare)
         _wait_for_primary(workloads.watch_consul(context, *context.federation.datacenters))
         context.each(ensure)
+        lost_tokens.restart_servers(context, TASK)
     except BaseException:
         with contextlib.suppress(MeshkitError):
             temporary_intentions.remove(context, temporary_intentions.VERIFICATION)
@@ -88,6 +89,8 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
         yield Change("await", f"Helm release {CONSUL_RELEASE}", datacenter.name, "helm is still running")
     if gateway_replacement.is_interrupted(context, datacenter):
         yield Change("replace", "mesh gateway pod", datacenter.name, "an earlier replacement was interrupted")
+    if lost_tokens.read_request(context, datacenter):
+        yield lost_tokens.create_change(datacenter)
     if mesh_schedules.find_address_update(context, datacenter):
         yield Change("update", "scheduled probes", datacenter.name, "they don't follow the gateways' addresses yet")
     change = releases.find_change(context, datacenter, releases.create_probe_spec(context, datacenter))

@@ -19,7 +19,7 @@ from meshkit.federation import compare_and_set
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
-from meshkit.federation.install import workloads
+from meshkit.federation.install import lost_tokens, workloads
 from meshkit.fleet.concurrent_calls import PER_SERVER, call_each, write_each
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
@@ -52,6 +52,8 @@ def act(context: Context) -> None:
     # Don't wait for empty secondaries. They need the primary's gateway 5 s after their start, and it needs its token.
     require_data(context, consul, [dc for dc in context.federation.secondaries if dc.name not in context.empty])
     context.empty.clear()
+    for dc in _find_restarts(context, _read_tokens(context, consul)):
+        lost_tokens.request_restart(context, dc)
     write_acls(context, consul)
     write_entries(context)
 
@@ -78,9 +80,11 @@ def _policies(context: Context, consul: Consul) -> Iterator[Change]:
 
 def _find_changes(context: Context, consul: Consul) -> Iterator[Change]:
     primary = context.federation.primary.name
-    for spec, held in zip(_tokens(context), _read_tokens(context, consul), strict=True):
+    stored = _read_tokens(context, consul)
+    for spec, held in zip(_tokens(context), stored, strict=True):
         if held is None or not spec.matches(held):
             yield Change("update" if held else "create", f"ACL token {spec.name}", primary)
+    yield from map(lost_tokens.create_change, _find_restarts(context, stored))
     defaults = next(iter(consul.config_entries(PROXY_DEFAULTS)), None)
     if config_entries.with_gateway_settings(defaults) is not defaults:
         yield Change("update" if defaults else "create", _DEFAULTS, primary)
@@ -139,6 +143,12 @@ def _read_tokens(context: Context, consul: Consul) -> list[Manifest | None]:
     """Return what Consul stores for each of ``_tokens``."""
     secrets = [_secret(context, spec.name) for spec in _tokens(context)]
     return call_each(consul.token, secrets, limit=PER_SERVER)
+
+
+def _find_restarts(context: Context, stored: Sequence[Manifest | None]) -> list[Datacenter]:
+    """Return the datacenters whose servers must restart. ``stored`` is the result of ``_read_tokens``."""
+    missing = [spec.name for spec, held in zip(_tokens(context), stored, strict=True) if held is None]
+    return lost_tokens.find_affected(context, missing)
 
 
 def write_entries(context: Context) -> None:
