@@ -6,7 +6,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -20,7 +20,7 @@ from meshkit.lab import toolchain
 KUBECTL = r"kubectl( --kubeconfig \S+)? --context \S+( -n \S+)?"
 MESHKIT = r"meshkit( --kubeconfig \S+)?"
 CONSUL = rf"{MESHKIT} consul( --\w+ \S+)* --"
-REPORT = rf"{MESHKIT} (status|check|certificates|trace|probe matrix|dns status)\b.*"
+REPORT = rf"{MESHKIT} (status|check|certificates|trace|probe matrix|probe results|dns status|deploy status)\b.*"
 """Commands whose exit code describes the federation. They work if they print their report."""
 
 RUNS = (
@@ -36,7 +36,7 @@ RUNS = (
         ],
     ),
     (REPORT, [r"\g<0>"]),
-    (rf"{MESHKIT} (explain .*|allow .*|intentions( --federation \S+)?)", [r"\g<0>"]),
+    (rf"{MESHKIT} (explain .*|allow .*|expose verify .*|intentions( --federation \S+)?)", [r"\g<0>"]),
     (rf"{MESHKIT} .* --dry-run", [r"\g<0>"]),
     (rf"{MESHKIT} (federate|upgrade|rotate|failover|dns enable)\b.*", [r"\g<0> --dry-run"]),
     (rf"{CONSUL} (config (read|list)|acl (policy|role) (read|list)|catalog|members|intention check)\b.*", [r"\g<0>"]),
@@ -91,13 +91,25 @@ def find_problem(lab: Lab, context: Context, command: str) -> str:
 
 @contextmanager
 def _prepare(lab: Lab, context: Context, command: str) -> Iterator[None]:
-    """Create the config entry that a command reads, and restore what the command changes."""
+    """Create the config entry or schedule that a command reads, and restore what the command changes."""
     with ExitStack() as stack:
         if found := re.search(r" config read -kind (\S+) -name (\S+)", command):
             stack.enter_context(_ensure_entry(context, found[1], found[2]))
         elif found := re.search(r" allow (?:--federation \S+ )?(\S+) (\S+)$", command):
             stack.enter_context(_restore_intention(lab, context, found[1], found[2]))
+        elif found := re.search(r" probe results\b.*?( --by \w+)?$", command):
+            stack.enter_context(_schedule_probes(lab, (found[1] or "").split()))
         yield
+
+
+@contextmanager
+def _schedule_probes(lab: Lab, options: Sequence[str]) -> Iterator[None]:
+    lab.meshkit("probe", "schedule", "--yes", *options)
+    try:
+        wait_for(lambda: bool(lab.meshkit("probe", "results", *options, check=False).stdout), "the first results")
+        yield
+    finally:
+        lab.meshkit("probe", "schedule", "delete", "--yes")
 
 
 @contextmanager
