@@ -97,7 +97,7 @@ def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
     )
     trust.create_credentials(context)
     addresses = {name: f"198.51.100.{number % 250 + 1}" for number, name in enumerate(names)}
-    clusters = {dc.name: _create_cluster(context, dc, addresses) for dc in federation.datacenters}
+    clusters = {dc.name: _create_cluster(context, dc, kube[dc.name], addresses) for dc in federation.datacenters}
     certificate, key = state.server_certificate(names[0]) or ("", None)
     pem = f"{certificate}{key.reveal() if key else ''}"
     clusters |= {name: _create_new_cluster(name) for name in NEW_CLUSTERS if large}
@@ -124,7 +124,7 @@ def write_kubeconfig(path: Path, names: list[str], port: int) -> None:
     path.write_text(yaml.safe_dump(content))
 
 
-def _create_cluster(context: Context, dc: Datacenter, addresses: dict[str, str]) -> dict[str, Manifest]:
+def _create_cluster(context: Context, dc: Datacenter, kube: _Empty, addresses: dict[str, str]) -> dict[str, Manifest]:
     """Return the objects of a cluster by path, as after ``meshkit federate``."""
     service = manifests.create_gateway_service(dc, None)
     service["status"] = {"loadBalancer": {"ingress": [{"ip": addresses[dc.name]}]}}
@@ -136,13 +136,14 @@ def _create_cluster(context: Context, dc: Datacenter, addresses: dict[str, str])
     ]
     specs = releases.create_consul_spec(context, dc, addresses), releases.create_probe_spec(context, dc)
     helm = [_create_release(spec.name, spec.mark) for spec in specs]
-    kube: Any = context.kube[dc.name]
     future_certificates.replace(context, dc, context.clock.now())
     found = {}
     for manifest in (*trust.create_manifests(context, dc), *kube.applied, service, *workloads, *helm):
-        name = manifest["metadata"]["name"]
-        manifest["metadata"].setdefault("resourceVersion", "1")
-        found[build_path(manifest["kind"], "" if manifest["kind"] == "Namespace" else dc.namespace, name)] = manifest
+        metadata = manifest["metadata"]
+        metadata.setdefault("resourceVersion", "1")
+        if manifest["kind"] != "Namespace":
+            metadata["namespace"] = dc.namespace
+        found[build_path(manifest["kind"], metadata.get("namespace", ""), metadata["name"])] = manifest
     return found
 
 
