@@ -187,6 +187,7 @@ def test_other_deployments_of_chart_restart_if_they_have_the_ca(official: FakeFe
 
 @pytest.mark.long
 def test_official_rotation_continues_after_interruptions(official: FakeFederation) -> None:
+    runner.run(official.context(), STEPS_WITH_RESTARTS[2:])  # the first rotation has more writes than later ones
     killer = Killer(at_write=0)
     runner.run(official.context(killer=killer), STEPS_WITH_RESTARTS[2:])
     for place in range(1, killer.writes + 1, 3):
