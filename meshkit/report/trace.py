@@ -58,7 +58,6 @@ def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
         "candidates": list(diagnosis.candidates),
         "differences": list(diagnosis.differences),
         "log_lines": list(diagnosis.log_lines),
-        "recent_changes": list(diagnosis.recent_changes),
     }
     return {
         "route": diagnosis.route,
@@ -70,6 +69,8 @@ def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
         "other_findings": [finding_as_json(other) for other in diagnosis.other_findings],
         "observations": list(diagnosis.observations),
         "unavailable": dict(diagnosis.unavailable),
+        "recent_changes": list(diagnosis.recent_changes),
+        "recent_outages": list(diagnosis.recent_outages),
         "tag": diagnosis.tag,
         "took_s": round(diagnosis.took_s, 3),
         **(plain if diagnosis.via else {}),
@@ -104,6 +105,7 @@ def _lines(diagnosis: Diagnosis, *, verbose: bool) -> Iterator[str]:
     yield from _list("possible causes", diagnosis.candidates)
     yield from _list("log of the proxy", diagnosis.log_lines)
     yield from _list("recent changes on the path", diagnosis.recent_changes)
+    yield from _list("recent outages on the path", diagnosis.recent_outages)
     if diagnosis.other_findings:
         yield "other findings:"
         for finding in diagnosis.other_findings:

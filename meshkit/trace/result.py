@@ -25,6 +25,17 @@ class HopResult:
 
 
 @dataclass(frozen=True)
+class PathService:
+    """A Kubernetes Service on a path. ``member`` is the hostname in a name of the form MEMBER.SERVICE, or empty."""
+
+    context: str
+    namespace: str
+    name: str
+    port: int
+    member: str = ""
+
+
+@dataclass(frozen=True)
 class Diagnosis:
     """The result of a trace. ``cause`` explains why ``first_broken`` fails."""
 
@@ -50,3 +61,7 @@ class Diagnosis:
     """The lines in the log of an ingress controller or another proxy that concern the failed requests."""
     recent_changes: tuple[str, ...] = ()
     """The objects on a failing path that changed recently, the latest first."""
+    recent_outages: tuple[str, ...] = ()
+    """The outages that scheduled probes recently recorded on the path."""
+    services: tuple[PathService, ...] = ()
+    """The Services that a path without a federation leads through, in order."""

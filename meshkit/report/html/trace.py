@@ -27,6 +27,7 @@ def as_html(diagnosis: Diagnosis) -> str:
         section("Path", hops(diagnosis.hops)),
         section("Log of the proxy", bullets(diagnosis.log_lines)),
         section("Recent changes on the path", bullets(diagnosis.recent_changes)),
+        section("Recent outages on the path", bullets(diagnosis.recent_outages)),
         section("Other findings", findings([_finding(each) for each in diagnosis.other_findings])),
         section("Observations", bullets(diagnosis.observations)),
         section("Could not be checked", bullets(f"{name}: {why}" for name, why in diagnosis.unavailable)),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, get_args
 from urllib.parse import quote
 
@@ -75,6 +75,8 @@ class TraceOptions:
     watch_s: float = 0.0
     idle_s: float = 0.0
     connections: int = 0
+    headers: tuple[tuple[str, str], ...] = field(default=(), repr=False)
+    """Names and values of request headers. They replace the defaults, and an empty value removes a default."""
 
     def __post_init__(self) -> None:
         if self.via not in get_args(Via):

@@ -48,6 +48,7 @@ def diagnose(e: PlainEvidence) -> Diagnosis:
         differences=tuple(each.text for each in list_differences(e)) if first else (),
         log_lines=tuple(e.log_lines),
         recent_changes=tuple(e.changes),
+        services=tuple(e.services),
     )
 
 

@@ -26,7 +26,7 @@ from meshkit.trace.plain.pod.messages import (
     Request,
 )
 from meshkit.trace.plain.sidecars import find_mesh
-from meshkit.trace.result import Tested
+from meshkit.trace.result import PathService, Tested
 from meshkit.trace.sockets import Sockets
 
 SLOW_S = 1.0
@@ -122,6 +122,7 @@ class PlainEvidence:
     first: Leg = field(default_factory=Leg)
     route: Route | None = None
     second: Leg | None = None
+    services: Sequence[PathService] = ()
     own_range: str = ""
     node_addresses: Sequence[str] = ()
     strict_mtls: str = ""

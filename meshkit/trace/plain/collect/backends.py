@@ -72,11 +72,15 @@ def _choose_port(service: Manifest, name: ObjectName) -> tuple[int, str]:
     return int(named[0]["port"]), named[0]["protocol"]
 
 
-def find_by_name(objects: Objects, host: str, target: Target) -> Backend | None:
+def find_service(objects: Objects, host: str) -> Manifest | None:
     """Return the Service that a name such as ``backend.shop`` refers to in the source's cluster."""
     found = CLUSTER_NAME.fullmatch(host)
-    service = objects.get("Service", found[1], found[2] or objects.namespace) if found else None
-    if not service:
+    return objects.get("Service", found[1], found[2] or objects.namespace) if found else None
+
+
+def find_by_name(objects: Objects, host: str, target: Target) -> Backend | None:
+    """Return the Service with this name in the source's cluster, with its pods and endpoints."""
+    if not (service := find_service(objects, host)):
         return None
     entrance: Entrance = "pod address" if service["spec"].get("clusterIP") == "None" else "cluster IP"
     return read_backend(objects, service, entrance, target.port, target.transport)

@@ -9,11 +9,10 @@ from meshkit.fleet.pod_problems import get_container_statuses
 from meshkit.kubernetes import Manifest, get_labels, get_name, get_value, is_selected
 from meshkit.trace.plain.collect.objects import Objects
 from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.pod_history import format_age
 
 RECENT = timedelta(hours=24)
 MAX_CHANGES = 6
-UNITS = ((7200, 3600, "h"), (120, 60, "min"), (0, 1, "s"))
-"""The smallest age in seconds for each unit, and the unit's length."""
 
 
 def list_changes(evidence: PlainEvidence, clusters: Sequence[Objects], now: datetime) -> list[str]:
@@ -24,7 +23,7 @@ def list_changes(evidence: PlainEvidence, clusters: Sequence[Objects], now: date
         time, action = max(_list_restarts(manifest) if kind == "pod" else _list_writes(manifest))
         changes[name] = now - datetime.fromisoformat(time), action
     recent = sorted((age, name, action) for name, (age, action) in changes.items() if age < RECENT)
-    return [f"{_format_age(age)} ago: {name} {action}" for age, name, action in recent[:MAX_CHANGES]]
+    return [f"{format_age(age)} ago: {name} {action}" for age, name, action in recent[:MAX_CHANGES]]
 
 
 def _list_objects(evidence: PlainEvidence, clusters: dict[str, Objects]) -> Iterator[tuple[str, str, Manifest]]:
@@ -61,8 +60,3 @@ def _list_restarts(pod: Manifest) -> Iterator[tuple[str, str]]:
     for status in get_container_statuses(pod):
         if ended := get_value(status, "lastState.terminated.finishedAt"):
             yield ended, f"restarted its container {status['name']}"
-
-
-def _format_age(age: timedelta) -> str:
-    seconds = max(int(age.total_seconds()), 0)
-    return next(f"{seconds // length} {unit}" for least, length, unit in UNITS if seconds >= least)

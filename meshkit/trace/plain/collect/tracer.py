@@ -24,6 +24,7 @@ from meshkit.trace.plain.collect import (
     proxy_log,
     redirects,
     schemes,
+    service_chain,
     source,
     workloads,
 )
@@ -212,6 +213,7 @@ def _begin(evidence: PlainEvidence, clusters: list[Objects], agent: Agent | None
     survey = Survey(evidence, clusters, agent)
     survey.resolve()
     survey.read_path(evidence.first.backend)
+    evidence.services = service_chain.list_services(evidence, clusters[0])
     evidence.scheme = schemes.choose_scheme(evidence)
     evidence.usual_scheme = schemes.choose_scheme(replace(evidence, target=replace(evidence.target, scheme="")))
     if agent and evidence.addresses and evidence.scheme != "udp":
