@@ -7,7 +7,9 @@ from pathlib import Path
 from pasting.shell import paste
 
 GUIDES = Path(__file__).parents[2] / "docs/guides"
-EXPOSE, START_ETCD, SCALE = re.findall(r"(?s)```sh\n(.*?)```", (GUIDES / "databases.md").read_text())
+GUIDE = (GUIDES / "databases.md").read_text()
+EXPOSE, START_ETCD, SCALE = re.findall(r"(?s)```sh\n(.*?)```", GUIDE)
+REDIS_CLUSTER, REDIS_REPLICA, REDIS_SENTINEL = re.findall(r"(?s)```conf\n(.*?)```", GUIDE)
 
 
 def rename(text, *datacenters):
