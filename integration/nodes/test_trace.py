@@ -8,6 +8,9 @@ from contextlib import contextmanager
 import pytest
 from clusters import WEB_PORT, pod, service, web
 
+from meshkit.lab import cluster_registry, network
+from meshkit.lab.command import run
+
 pytestmark = pytest.mark.lab
 PORT = 18_090
 
@@ -77,3 +80,16 @@ def test_cut_between_two_nodes_names_both_and_the_dns_pod(zoned, aks):
     assert f"fail only at pod web-2, the only endpoint on node {aks}-2" in differences
     assert f"requests to pod web-2 fail only from node {aks}-3" in differences
     assert "lookups fail only at DNS pod dns-2" in differences
+
+
+def test_firewall_between_nodes_is_not_blamed_on_pod(zoned, aks):
+    nft = (*network.enter(cluster_registry.find(aks).nodes[1]), "nft")
+    chain = f"chain c {{ type filter hook forward priority -150; iifname eth0 tcp dport {WEB_PORT} drop; }}"
+    run(*nft, "-f", "-", text=f"table ip fault {{\n{chain}\n}}\n")
+    try:
+        found = trace(zoned, f"http://web:{WEB_PORT}")
+    finally:
+        run(*nft, "delete", "table", "ip", "fault")
+    assert (found["first_broken"], found["cause"]["code"]) == ("network", "blocked_between_nodes"), found
+    assert f"from its node {aks}-2, but not from node {aks}-3" in found["cause"]["evidence"]
+    assert found["cause"]["fix"].startswith(f"allow TCP port {WEB_PORT} between the nodes")

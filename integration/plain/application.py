@@ -24,6 +24,15 @@ def limit_rate():
     return 200
 
 
+def work(path):
+    time.sleep({"slow": 1.3, "hang": 60}.get(path, 0))
+    if path == "allocate":
+        _ = b"x" * 300_000_000
+    end = time.thread_time() + 0.1
+    while path == "compute" and time.thread_time() < end:
+        pass
+
+
 def respond(connection, stream):
     while line := stream.readline(3):
         if line != b"GET":
@@ -34,7 +43,7 @@ def respond(connection, stream):
             pass
         if path == "close":
             return
-        time.sleep({"slow": 1.3, "hang": 60}.get(path, 0))
+        work(path)
         status = int(path) if path.isdigit() else 500 if path == "flaky" and next(COUNTER) % 4 == 3 else 200
         status = limit_rate() if path == "limited" else status
         body = b"RBAC: access denied" if path == "0403" else b"x" * (200_000 if path == "large" else 5)
@@ -79,7 +88,7 @@ def serve(listener, port, context=None):
 
 def answer(query):
     """Resolve names such as 10-0-0-1_10-0-0-2.ok.test to the addresses in their first label."""
-    if not query.endswith(b"\4test\0", 0, -4):
+    if not query.endswith(b"\4test\0", 0, -4) or os.environ.get("DEFAULT") == "404":
         time.sleep(0.05)
         return query[:2] + b"\x81\x83" + query[4:]
     if b"\5flaky" in query and next(COUNTER) % 3 == 2:

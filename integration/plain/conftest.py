@@ -7,7 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from plain import application
+from plain import application, real_servers
 from plain.world import SPACE, THERE, World, wait
 
 from fakes.servers import CertificateFiles
@@ -39,3 +39,10 @@ def w(shared):
     shared.source, shared.user = "client", shared.lab
     with ExitStack() as shared.undo:
         yield shared
+
+
+@pytest.fixture
+def real_programs(w):
+    """Let pods run the programs of this machine."""
+    w.allow_privileges()
+    real_servers.create_files(w)

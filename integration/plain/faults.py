@@ -71,12 +71,17 @@ def replies_dropped(w):
     return f"{THERE}/{SPACE}/{name}"
 
 
-def idle_timeout(w):
-    name, port = w.balancer()
+def forget_idle(w, port, action):
+    """Let the source's node forget connections after 3 idle seconds, and apply an action to their later packets."""
     short = "ct timeout short { protocol tcp; l3proto ip; policy = { established: 3 }; }"
     match = f"tcp dport {port} ct state new"
-    rules = f"{match} tcp flags & syn == 0 drop", f'{match} ct timeout set "short"'
+    rules = f"{match} tcp flags & syn == 0 {action}", f'{match} ct timeout set "short"'
     w.filter(HERE, "prerouting", *rules, objects=short)
+
+
+def idle_timeout(w):
+    name, port = w.balancer()
+    forget_idle(w, port, "drop")
     return f"{THERE}/{SPACE}/{name}", "--idle", "5s"
 
 

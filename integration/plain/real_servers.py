@@ -11,7 +11,7 @@ from pathlib import Path
 
 import conda_programs
 import pytest
-from plain import grpc_program
+from plain import grpc_program, mongo_program
 from plain.world import HERE, NUMBERS, SPACE, World, wait
 from protocols.servers import find_postgres_program
 
@@ -42,8 +42,12 @@ def create_certificate(folder, *hosts):
 
 
 def create_files(w: World):
-    """Store a certificate for all names of these tests, and the gRPC program."""
-    files = (*create_certificate(w.folder, HOST, f"*.{SPACE}.svc"), Path(grpc_program.__file__))
+    """Store a certificate for all names of these tests, and the programs for gRPC and MongoDB."""
+    files = (
+        *create_certificate(w.folder, HOST, f"*.{SPACE}.svc"),
+        Path(grpc_program.__file__),
+        Path(mongo_program.__file__),
+    )
     w.create("v1", "Secret", "real", stringData={each.name: each.read_text() for each in files})
 
 
@@ -127,8 +131,12 @@ def start_redis(w: World, options="--protected-mode no", port=6379, app=""):
     return start(w, script, port, app=app)
 
 
+def create_nginx_script(servers):
+    return f"cat > nginx.conf <<'EOF'\n{NGINX % servers}EOF\nexec nginx -e stderr -c /tmp/nginx.conf"
+
+
 def start_nginx(w: World, servers, port=8080):
-    return start(w, f"cat > nginx.conf <<'EOF'\n{NGINX % servers}EOF\nexec nginx -e stderr -c /tmp/nginx.conf", port)
+    return start(w, create_nginx_script(servers), port)
 
 
 def start_grpc(w: World):
@@ -169,14 +177,20 @@ def use_nginx(w: World, service, port, *, plain="", annotations=None):
     _trace_through(w, start_nginx(w, servers))
 
 
-def use_traefik(w: World, service, port, annotations=None):
-    """Put Traefik in front of a Service, as the controller of a new Ingress."""
-    packages = Path(__file__).with_name("traefik.txt")
-    folder = conda_programs.get_folder("traefik", packages)
+def install(title):
+    """Install a program from conda-forge, and return its folder."""
+    packages = Path(__file__).with_name(f"{title.lower()}.txt")
+    folder = conda_programs.get_folder(title.lower(), packages)
     try:
-        conda_programs.install("Traefik", packages, folder / "complete")
+        conda_programs.install(title, packages, folder / "complete")
     except MeshkitError as error:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(error.message)
+    return folder
+
+
+def use_traefik(w: World, service, port, annotations=None):
+    """Put Traefik in front of a Service, as the controller of a new Ingress."""
+    folder = install("Traefik")
     name = create_ingress(w, service, port, "traefik.io/ingress-controller", annotations)
     w.create("v1", "ServiceAccount", name)
     kinds = ["services", "secrets", "nodes", "endpointslices", "ingresses", "ingressclasses"]

@@ -6,7 +6,6 @@ import json
 import re
 import shlex
 import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -39,16 +38,6 @@ def use_role(w, role):
 
 def list_stand_ins(w):
     return [*w.kube[HERE].list("Pod", SPACE, selector="meshkit.dev/stand-in"), *w.kube[HERE].list("Job", SPACE)]
-
-
-def start_watch(w, *arguments):
-    command = [Path(sys.executable).with_name("meshkit"), "trace", f"{HERE}/{SPACE}/{w.source}", *arguments]
-    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
-    options = ["--watch", "--duration", "10m", "--yes", "-o", "json"]
-    process = w.undo.enter_context(subprocess.Popen([*command, *options], env=w.lab.environment, **pipes))
-    w.undo.callback(process.kill)
-    assert any("the path works" in line for line in process.stderr)
-    return process
 
 
 def test_container_needs_confirmation_once_and_leaves_pod_running(w):
@@ -147,7 +136,7 @@ def test_watch_diagnoses_failure_during_rollout(w):
     # Like a slow load balancer, this rule keeps sending half of the connections to the old pod.
     rule = f"ip daddr {w.get('Service', name)['spec']['clusterIP']} tcp dport 80 numgen inc mod 2 == 0"
     w.filter(HERE, "prerouting", f"{rule} dnat to {w.address(old)}:8080", kind="nat")
-    process = start_watch(w, f"http://{name}")
+    process = w.start_watch(f"http://{name}")
     w.lab.kubectl(HERE, "-n", SPACE, "delete", "pod", old)
     found = json.loads(process.communicate(timeout=LONG_S)[0])
     assert (found["first_broken"], found["cause"]["code"]) == ("destination pod", "destination_terminated")
@@ -162,7 +151,7 @@ def test_stand_in_gets_no_traffic_and_disappears_after_kill(w):
     w.create("apps/v1", "ReplicaSet", spec={"selector": {"matchLabels": {"app": "shop"}}, "template": template})
     w.source, own = "shop", w.service(app="shop")
     before = w.get("Endpoints", own)["subsets"][0]["addresses"]
-    process = start_watch(w, url(w), "--via", "stand-in")
+    process = w.start_watch(url(w), "--via", "stand-in")
     assert len(list_stand_ins(w)) == 2
     assert w.get("Endpoints", own)["subsets"][0]["addresses"] == before
     process.kill()

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from pathlib import Path
 
 import pytest
 from clusters import CUTS_LINKS
@@ -273,4 +275,7 @@ def test_trace_names_hop_and_cause(w, verdict, hop, name):
 def test_each_cause_has_case():
     tested = {name.split()[0] for hops in CASES.values() for cases in hops.values() for name in cases}
     tested |= {case.code for case in SERVER_CASES.values()}
-    assert {cause.code for cause in PLAIN_CAUSES} - tested == {"destination_terminated", "policy_not_enforced"}
+    folder = Path(__file__).parent
+    for file in {*folder.glob("test_*.py"), folder.parent / "nodes/test_trace.py"} - {Path(__file__)}:
+        tested |= set(re.findall(r'(\w+)"', file.read_text()))
+    assert {cause.code for cause in PLAIN_CAUSES} - tested == {"policy_not_enforced"}

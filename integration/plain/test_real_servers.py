@@ -9,16 +9,9 @@ from plain import real_servers as real
 from plain.server_cases import CASES
 from plain.world import HERE, SPACE, wait
 
-pytestmark = pytest.mark.lab
+pytestmark = [pytest.mark.lab, pytest.mark.usefixtures("real_programs")]
 
 COUNTERS = "select sum(sum_connect_errors), sum(count_authentication_errors) from performance_schema.host_cache"
-
-
-@pytest.fixture
-def w(w):
-    w.allow_privileges()
-    real.create_files(w)
-    return w
 
 
 @pytest.mark.parametrize("name", CASES)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import subprocess
+import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -56,6 +58,26 @@ class World:
         done = self.run(*arguments, "--yes", "-o", "json")
         assert done.stdout, done.stderr
         return json.loads(done.stdout) | {"exit_code": done.returncode}
+
+    def expect(self, outcome, *arguments, text=""):
+        """Trace, and compare the verdict and the cause's code with ``outcome``. The result must contain ``text``."""
+        found = self.trace(*arguments)
+        shown = json.dumps(found)
+        print(shown)  # noqa: T201 - for the report of a failed test
+        code = found["cause"]["code"] if found["cause"] else ""
+        assert f"{found['verdict']} {code}".strip() == outcome
+        assert text in shown
+        assert "canary" not in shown
+        return found
+
+    def start_watch(self, *arguments, duration="10m"):
+        command = [Path(sys.executable).with_name("meshkit"), "trace", f"{HERE}/{SPACE}/{self.source}", *arguments]
+        pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+        options = ["--watch", "--duration", duration, "--yes", "-o", "json"]
+        process = self.undo.enter_context(subprocess.Popen([*command, *options], env=self.lab.environment, **pipes))
+        self.undo.callback(process.kill)
+        assert any("the path works" in line for line in process.stderr)
+        return process
 
     def get(self, kind, name, at=HERE):
         return self.kube[at].get(Ref(kind, name, SPACE))

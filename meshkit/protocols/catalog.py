@@ -18,6 +18,7 @@ TITLES = {
     "postgres": "PostgreSQL",
     "mysql": "MySQL",
     "redis": "Redis",
+    "mongodb": "MongoDB",
     "ssh": "SSH",
     "smtp": "SMTP or FTP",
     "dns": "DNS",

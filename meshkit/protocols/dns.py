@@ -12,6 +12,8 @@ from meshkit.protocols.steps import Answer, Exchange, Hello, Inbox, Send
 A = 1
 NS = 2
 AAAA = 28
+SRV = 33
+MAX_LABELS = 128
 FAMILIES = {A: socket.AF_INET, AAAA: socket.AF_INET6}
 NO_DATA = "no address"
 NXDOMAIN = "NXDOMAIN"
@@ -64,6 +66,35 @@ def is_truncated(response: bytes) -> bool:
 
 def parse_addresses(response: bytes) -> Iterator[str]:
     """Yield the addresses in the answer section. Raise IndexError, ValueError or struct.error if it is invalid."""
+    for kind, offset, length in _list_answers(response):
+        if kind in FAMILIES:
+            yield socket.inet_ntop(FAMILIES[kind], response[offset : offset + length])
+
+
+def parse_servers(response: bytes) -> Iterator[str]:
+    """Yield the SRV records in the answer section as HOST:PORT (RFC 2782). Raise the errors of ``parse_addresses``."""
+    for kind, offset, _ in _list_answers(response):
+        if kind == SRV:
+            _priority, _weight, port = struct.unpack_from("!HHH", response, offset)
+            yield f"{_read_name(response, offset + 6)}:{port}"
+
+
+def _read_name(response: bytes, offset: int) -> str:
+    labels: list[bytes] = []
+    for _ in range(MAX_LABELS):
+        length = response[offset]
+        if not length:
+            return b".".join(labels).decode("ascii").lower()
+        if length >= POINTER:
+            offset = (length - POINTER) << 8 | response[offset + 1]
+        else:
+            labels.append(response[offset + 1 : offset + 1 + length])
+            offset += 1 + length
+    raise ValueError("the name has no end")
+
+
+def _list_answers(response: bytes) -> Iterator[tuple[int, int, int]]:
+    """Yield the type of each record, and the offset and the length of its data."""
     questions, answers = struct.unpack_from("!HH", response, 4)
     offset = HEADER
     for _ in range(questions):
@@ -71,8 +102,7 @@ def parse_addresses(response: bytes) -> Iterator[str]:
     for _ in range(answers):
         offset = _skip_name(response, offset) + 10
         kind, _, _, length = struct.unpack_from("!HHIH", response, offset - 10)
-        if kind in FAMILIES:
-            yield socket.inet_ntop(FAMILIES[kind], response[offset : offset + length])
+        yield kind, offset, length
         offset += length
 
 

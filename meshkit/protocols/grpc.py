@@ -40,7 +40,7 @@ def exchange(hello: Hello, inbox: Inbox) -> Exchange:
     """Call the method in ``hello.path`` with an empty message. Without a path, check the whole server's health."""
     body = bytearray()
     path = HEALTH_CHECK if hello.path == "/" else hello.path
-    call = http2.Call([*http2.create_fields(hello, "POST", path), *FIELDS], encode_request(""), body.extend)
+    call = http2.Call(http2.create_fields(hello, "POST", path, FIELDS), encode_request(""), body.extend)
     try:
         yield from http2.run(call, inbox, lambda: len(body) > MAX_BYTES)
     except http2.CallError as error:

@@ -28,8 +28,9 @@ _CHUNK_LINE = re.compile(rb"([0-9A-Fa-f]{1,16})[ \t]*(?:;[^\r\n]*)?\r?")
 _CHECKED_BYTES = 64
 """How much of a chunk's first line is checked before the line is complete."""
 
+_SWITCHING = 101
 _FIRST_FINAL_STATUS = 200
-_WITHOUT_BODY = frozenset({204, 304})
+_WITHOUT_BODY = frozenset({_SWITCHING, 204, 304})
 
 Headers = dict[str, str]
 
@@ -87,8 +88,11 @@ class ResponseParser:
         else:
             raise EOFError
 
-    def read_head(self) -> Head | None:
-        """Return the head of the final response, or None if it is incomplete. Skip interim responses."""
+    def read_head(self, *, may_switch: bool = False) -> Head | None:
+        """Return the head of the final response, or None if it is incomplete. Skip interim responses.
+
+        With ``may_switch``, the request asked for an upgrade, so that status 101 is final.
+        """
         while self._head is None:
             if not _VERSION.startswith(self._buffer[: len(_VERSION)]):
                 raise InvalidResponseError("invalid status line", bytes(self._buffer))
@@ -96,7 +100,7 @@ class ResponseParser:
             if raw is None:
                 return None
             head = _parse_head(raw)
-            if head.status >= _FIRST_FINAL_STATUS:
+            if head.status >= _FIRST_FINAL_STATUS or (may_switch and head.status == _SWITCHING):
                 self._head = head
                 self._position = "body start"
             elif self._interim < MAX_INTERIM:

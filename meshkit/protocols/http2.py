@@ -18,6 +18,7 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes, Settings
 
+from meshkit.protocols.headers import Fields, find_value, override
 from meshkit.protocols.steps import MAX_BYTES, Answer, Exchange, Hello, Inbox, Send, Step
 
 STREAM = 1
@@ -27,8 +28,6 @@ FRAME_LIMIT = 16384
 
 SETTINGS = 4
 GOAWAY = 7
-
-Fields = Sequence[tuple[str, str]]
 
 
 class CallError(Exception):
@@ -139,14 +138,20 @@ def exchange(hello: Hello, inbox: Inbox) -> Exchange:
     return Answer("served", status=call.status)
 
 
-def create_fields(hello: Hello, method: str, path: str) -> Fields:
-    """Return the fields of a request."""
+def create_fields(hello: Hello, method: str, path: str, more: Fields = ()) -> Fields:
+    """Return the fields of a request. The user's headers replace the defaults and ``more``."""
     scheme = "https" if hello.is_secure else "http"
-    fields = [(":method", method), (":scheme", scheme), (":authority", hello.authority), (":path", path)]
-    fields.append(("user-agent", hello.client))
-    if hello.padding:
-        fields.append(("x-padding", "x" * hello.padding))
-    return fields
+    authority = find_value(hello.headers, "host") or hello.authority
+    defaults = [("user-agent", hello.client), ("x-padding", "x" * hello.padding), *more]
+    # HTTP/2 allows only one value for TE. h2 itself removes the other headers of HTTP/1.1 connections.
+    given = [(name, value) for name, value in hello.headers if name.lower() not in ("host", "te")]
+    return [
+        (":method", method),
+        (":scheme", scheme),
+        (":authority", authority),
+        (":path", path),
+        *override(defaults, given),
+    ]
 
 
 def run(call: Call, inbox: Inbox, is_enough: Callable[[], bool]) -> Generator[Step, bytes, None]:

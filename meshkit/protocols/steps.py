@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
-from dataclasses import dataclass
+from collections.abc import Generator, Sequence
+from dataclasses import dataclass, field
 from typing import Literal
 
 MAX_BYTES = 65_536
@@ -48,6 +48,7 @@ class Hello:
     padding: int = 0
     asks_role: bool = False
     """Whether to ask Redis if it is a replica."""
+    headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True)
@@ -57,6 +58,9 @@ class Answer:
     outcome: Outcome
     text: str = ""
     status: int = 0
+    replica_set: str = ""
+    members: tuple[str, ...] = ()
+    """The servers to which clients connect next, as HOST:PORT."""
 
 
 Step = Send | Receive | StartTls

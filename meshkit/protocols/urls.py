@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from typing import NamedTuple
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from meshkit.protocols.steps import TlsMode
 
@@ -42,6 +42,8 @@ SCHEMES = {
     "mysql": Scheme("mysql", port=3306),
     "redis": Scheme("redis", port=6379),
     "rediss": Scheme("redis", has_tls=True, port=6379),
+    "mongodb": Scheme("mongodb", port=27_017),
+    "mongodbs": Scheme("mongodb", has_tls=True, port=27_017),
     "ssh": Scheme("ssh", port=22),
     "dns": Scheme("dns", port=53),
     "tcp": Scheme(""),
@@ -55,8 +57,20 @@ ALIASES = {
     "ws": "http",
     "wss": "https",
 }
-WITH_LOGIN = frozenset({"postgres", "mysql", "redis", "ssh"})
+WITH_LOGIN = frozenset({"postgres", "mysql", "redis", "mongodb", "ssh"})
+OVER_HTTP2 = ("http2", "grpc")
+OVER_HTTP = ("http", *OVER_HTTP2)
 OVER_UDP = frozenset({"dns", "udp"})
+
+
+@dataclass(frozen=True)
+class MongoOptions:
+    """The parts of a MongoDB URL that decide which servers a driver uses."""
+
+    other_hosts: tuple[tuple[str, int], ...] = ()
+    uses_srv: bool = False
+    replica_set: str = ""
+    is_direct: bool = False
 
 
 @dataclass(frozen=True)
@@ -70,17 +84,35 @@ class ServerUrl:
     user: str = ""
     database: str = ""
     tls_mode: TlsMode = "prefer"
+    is_websocket: bool = False
+    mongo: MongoOptions | None = None
 
 
 def parse_url(text: str) -> ServerUrl:
     """Parse a URL or ``HOST:PORT[/PATH]``. Raise ValueError with a text that quotes nothing."""
     name, _, rest = text.partition("://") if "://" in text else ("", "", text)
-    name = name.lower().removeprefix("jdbc:").partition("+")[0]  # also SQLAlchemy's postgresql+psycopg
-    name = ALIASES.get(name, name)
+    written, _, variant = name.lower().removeprefix("jdbc:").partition("+")  # also SQLAlchemy's postgresql+psycopg
+    name = ALIASES.get(written, written)
     if name and name not in SCHEMES:
         raise ValueError(f"expected one of the schemes {', '.join(SCHEMES)}")
     scheme = SCHEMES.get(name, Scheme(""))
     login, rest = _split_login(rest, scheme)
+    if scheme.protocol == "mongodb":
+        return _parse_mongodb(rest, scheme, uses_srv=variant == "srv")
+    host, port, url = _split_host(rest, scheme)
+    if scheme.protocol == "postgres":
+        options = dict(parse_qsl(url.query))
+        user = _check_name(options.get("user") or unquote(login.partition(":")[0]), "user")
+        database = _check_name(options.get("dbname") or unquote(url.path[1:]), "database")
+        if (mode := options.get("sslmode", "prefer")) not in TLS_MODES:
+            raise ValueError(f"expected one of these values for sslmode: {', '.join(TLS_MODES)}")
+        return ServerUrl(host, port, name, user=user, database=database, tls_mode=TLS_MODES[mode])
+    return ServerUrl(
+        host, port, name, _choose_path(name, url.path or "/", url.query), is_websocket=written in ("ws", "wss")
+    )
+
+
+def _split_host(rest: str, scheme: Scheme) -> tuple[str, int, SplitResult]:
     try:
         url = urlsplit(f"//{rest}")
         host = (url.hostname or "").encode("idna").decode()
@@ -90,14 +122,25 @@ def parse_url(text: str) -> ServerUrl:
         port = 0
     if not host or not port:
         raise ValueError("expected one host name and a port from 1 to 65535")
-    if scheme.protocol == "postgres":
-        options = dict(parse_qsl(url.query))
-        user = _check_name(options.get("user") or unquote(login.partition(":")[0]), "user")
-        database = _check_name(options.get("dbname") or unquote(url.path[1:]), "database")
-        if (mode := options.get("sslmode", "prefer")) not in TLS_MODES:
-            raise ValueError(f"expected one of these values for sslmode: {', '.join(TLS_MODES)}")
-        return ServerUrl(host, port, name, user=user, database=database, tls_mode=TLS_MODES[mode])
-    return ServerUrl(host, port, name, _choose_path(name, url.path or "/", url.query))
+    return host, port, url
+
+
+def _parse_mongodb(rest: str, scheme: Scheme, *, uses_srv: bool) -> ServerUrl:
+    """Parse the part after the login (https://www.mongodb.com/docs/manual/reference/connection-string/)."""
+    authority = re.split(r"[/?#]", rest)[0]
+    if uses_srv and re.search(r"[,:]", authority):
+        raise ValueError("expected one host name without a port after mongodb+srv://")
+    (host, port), *others = (_split_host(each, scheme)[:2] for each in authority.split(","))
+    options = {key.lower(): value for key, value in parse_qsl(rest.partition("?")[2])}
+    tls = options.get("tls") or options.get("ssl")
+    has_tls = tls.lower() == "true" if tls else uses_srv or scheme.has_tls
+    mongo = MongoOptions(
+        other_hosts=tuple(others),
+        uses_srv=uses_srv,
+        replica_set=_check_name(options.get("replicaset", ""), "replica set"),
+        is_direct=options.get("directconnection", "").lower() == "true",
+    )
+    return ServerUrl(host, port, "mongodbs" if has_tls else "mongodb", mongo=mongo)
 
 
 def _split_login(rest: str, scheme: Scheme) -> tuple[str, str]:

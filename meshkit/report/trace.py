@@ -34,9 +34,13 @@ LIMITS = {
 
 def describe_verdict(diagnosis: Diagnosis) -> str:
     """Return the verdict in words, with the limit of the test."""
+    if diagnosis.verdict == "unknown" and diagnosis.limit:
+        return diagnosis.limit
     if diagnosis.verdict == "healthy":
         is_untrusted = any(each.code == "tls_untrusted" for each in diagnosis.other_findings)
         condition = ", if the application trusts the server's private CA" if is_untrusted else ""
+        if diagnosis.limit:
+            return f"healthy as far as tested{condition}: {diagnosis.limit}"
         return LIMITS.get(diagnosis.tested, VERDICTS["healthy"] + condition)
     if diagnosis.via and diagnosis.tested == "nothing" and not diagnosis.cause and not diagnosis.first_broken:
         return "not tested; the objects show no cause"
@@ -56,8 +60,8 @@ def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
     plain = {
         "via": diagnosis.via,
         "candidates": list(diagnosis.candidates),
-        "differences": list(diagnosis.differences),
         "log_lines": list(diagnosis.log_lines),
+        "watch": list(diagnosis.watch),
     }
     return {
         "route": diagnosis.route,
@@ -69,6 +73,7 @@ def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
         "other_findings": [finding_as_json(other) for other in diagnosis.other_findings],
         "observations": list(diagnosis.observations),
         "unavailable": dict(diagnosis.unavailable),
+        "differences": list(diagnosis.differences),
         "recent_changes": list(diagnosis.recent_changes),
         "recent_outages": list(diagnosis.recent_outages),
         "tag": diagnosis.tag,
@@ -103,7 +108,8 @@ def _lines(diagnosis: Diagnosis, *, verbose: bool) -> Iterator[str]:
     differences = [each for each in diagnosis.differences if not diagnosis.cause or each != diagnosis.cause.text]
     yield from _list("differences between what works and what fails", differences)
     yield from _list("possible causes", diagnosis.candidates)
-    yield from _list("log of the proxy", diagnosis.log_lines)
+    yield from _list("the whole watch", diagnosis.watch)
+    yield from _list(f"log of {diagnosis.log_source}", diagnosis.log_lines)
     yield from _list("recent changes on the path", diagnosis.recent_changes)
     yield from _list("recent outages on the path", diagnosis.recent_outages)
     if diagnosis.other_findings:

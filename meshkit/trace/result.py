@@ -58,10 +58,16 @@ class Diagnosis:
     differences: tuple[str, ...] = ()
     """The smallest differences between requests that work and requests that fail."""
     log_lines: tuple[str, ...] = ()
-    """The lines in the log of an ingress controller or another proxy that concern the failed requests."""
+    """The lines in the log of a proxy or of the failing pod that concern the failed requests."""
     recent_changes: tuple[str, ...] = ()
-    """The objects on a failing path that changed recently, the latest first."""
+    """The recent warnings of the path's pods, and the objects on a failing path that changed recently."""
     recent_outages: tuple[str, ...] = ()
     """The outages that scheduled probes recently recorded on the path."""
     services: tuple[PathService, ...] = ()
     """The Services that a path without a federation leads through, in order."""
+    log_source: str = "the proxy"
+    """The proxy or the pod whose log has the ``log_lines``."""
+    watch: tuple[str, ...] = ()
+    """The totals and the events of the whole watch."""
+    limit: str = ""
+    """What a trace without a failure leaves open."""

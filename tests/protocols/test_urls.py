@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.protocols.urls import SCHEMES, ServerUrl, parse_url
+from meshkit.protocols.urls import SCHEMES, MongoOptions, ServerUrl, parse_url
 
 
 @pytest.mark.parametrize(
@@ -20,6 +20,11 @@ from meshkit.protocols.urls import SCHEMES, ServerUrl, parse_url
         ("rediss://canary@cache/0", ServerUrl("cache", 6379, "rediss")),
         ("grpc://api:50051/shop.Orders/Delete", ServerUrl("api", 50051, "grpc", "/shop.Orders/MeshkitTrace")),
         ("dns://10.0.0.10/db.example", ServerUrl("10.0.0.10", 53, "dns", "/db.example")),
+        (
+            "mongodb://app:canary@a,b:1/shop?replicaSet=rs0",
+            ServerUrl("a", 27017, "mongodb", mongo=MongoOptions((("b", 1),), replica_set="rs0")),
+        ),
+        ("mongodb+srv://db.example", ServerUrl("db.example", 27017, "mongodbs", mongo=MongoOptions(uses_srv=True))),
         ("web:80/healthz", ServerUrl("web", 80, "", "/healthz")),
     ],
 )

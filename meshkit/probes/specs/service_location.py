@@ -71,6 +71,8 @@ def _convert_url(url: urls.ServerUrl) -> Address:
     scheme = urls.SCHEMES.get(url.scheme, urls.Scheme(""))
     fields: dict[str, Any] = {"host": url.host, "port": url.port}
     name = url.path[1:]
+    if url.mongo:
+        raise ValueError("probes don't speak MongoDB's protocol, so name one member as tcp://HOST:PORT")
     if scheme.protocol in ("http", "http2"):
         location = f"{'https' if scheme.has_tls else 'http'}://{host_port(url.host, url.port)}{url.path}"
         return Address("http", {"url": location, "version": "2" if scheme.protocol == "http2" else "1.1"})

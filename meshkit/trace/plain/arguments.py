@@ -58,9 +58,15 @@ class Target(ServerUrl):
 
     def __str__(self) -> str:
         """Return the URL without its query, which can contain secrets."""
+        if self.mongo and self.mongo.uses_srv:
+            return f"mongodb+srv://{self.host}"
+        if self.mongo:
+            others = (Target(host, port).authority for host, port in self.mongo.other_hosts)
+            return f"mongodb://{','.join((self.authority, *others))}"
+        scheme = self.scheme.replace("http", "ws") if self.is_websocket else self.scheme
         path = f"/{self.database}" if self.database else self.path.partition("?")[0].removesuffix("/")
         user = f"{self.user}@" if self.user else ""
-        return f"{self.scheme}://{user}{self.authority}{path}" if self.scheme else self.authority
+        return f"{scheme}://{user}{self.authority}{path}" if scheme else self.authority
 
 
 @dataclass(frozen=True)
@@ -135,13 +141,18 @@ def parse_target(text: str, path: str = "/") -> Target:
         url = parse_url(text)
     except ValueError as error:
         raise _create_error(str(error)) from None
-    if not (is_address(url.host) or (HOST.fullmatch(url.host) and not url.host.replace(".", "").isdigit())):
+    others = url.mongo.other_hosts if url.mongo else ()
+    if not _is_host(url.host) or not all(_is_host(host) for host, _ in others):
         raise _create_error(f"expected a host name and a port from 1 to {MAX_PORT}")
     if "/" not in (url.path, path):
         raise UsageError("--path can't be combined with a URL that has a path", hint="remove --path")
     if path != "/" and url.scheme not in ("", "tcp") and SCHEMES[url.scheme].protocol not in ("http", "http2"):
         raise UsageError(f"--path can't be combined with {url.scheme}://", hint="remove --path")
     return Target(**vars(url) | {"path": encode_path(path if url.path == "/" else url.path)})
+
+
+def _is_host(host: str) -> bool:
+    return is_address(host) or bool(HOST.fullmatch(host) and not host.replace(".", "").isdigit())
 
 
 def _create_error(why: str) -> UsageError:

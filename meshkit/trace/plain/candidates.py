@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.trace.hops import Hop
-from meshkit.trace.plain.evidence import MIN_SAMPLES, PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.trace.plain.pod.messages import REFUSED, RESET, TIMEOUT, Attempt
 
 Candidates = Iterator[tuple[Hop, str]]

@@ -1,19 +1,15 @@
-"""Define what a trace reads and measures on a path without a federation."""
+"""Interpret what a trace has read and measured on a path without a federation."""
 
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from enum import StrEnum
+from dataclasses import replace
 from http import HTTPStatus
-from typing import Literal, NamedTuple
 
-from meshkit.kubernetes import Manifest
 from meshkit.protocols.catalog import RISKS
 from meshkit.protocols.urls import OVER_UDP, SCHEMES
-from meshkit.trace.plain.arguments import Target, TraceOptions, Via
-from meshkit.trace.plain.path import Backend, Endpoint, Leg, Route
+from meshkit.trace.plain.measurements import MIN_SAMPLES, SLOW_S, Inside, Variation
+from meshkit.trace.plain.path import Backend, Leg
 from meshkit.trace.plain.pod.messages import (
     CLOSED,
     DOUBTFUL_REFUSAL,
@@ -22,136 +18,24 @@ from meshkit.trace.plain.pod.messages import (
     UPSTREAM_FAILED,
     Attempt,
     Lookup,
-    Plateau,
-    Request,
 )
+from meshkit.trace.plain.record import PathRecord
+from meshkit.trace.plain.request_headers import hide_values
 from meshkit.trace.plain.sidecars import find_mesh
-from meshkit.trace.result import PathService, Tested
-from meshkit.trace.sockets import Sockets
-
-SLOW_S = 1.0
-MIN_SAMPLES = 3
-"""How often a delay or a loss must occur before it counts."""
+from meshkit.trace.plain.watch_log import Phase
+from meshkit.trace.result import Tested
 
 UPSTREAM_ERRORS = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
 GATEWAY_ERRORS = (*UPSTREAM_ERRORS, HTTPStatus.SERVICE_UNAVAILABLE)
 
 
-class Variation(StrEnum):
-    """A request that differs from the traced request in one way."""
+class PlainEvidence(PathRecord):
+    """The record of one path, with the conclusions that several causes share."""
 
-    LARGE = "with a large header"
-    SMALL_PACKETS = "with a large header in small packets"
-    OTHER_PORT = "to other ports"
-    OTHER_SCHEME = "with TLS switched on or off"
-    OTHER_ADDRESS = "to the address in DNS, without hosts file and search list"
-    NO_SERVER_NAME = "without a TLS server name"
-    PROXY_PROTOCOL = "with a PROXY protocol header"
-    VERIFIED = "with certificate verification"
-    IDLE = "on an idle connection"
-    LOW_RATE = "at a low rate"
-    SECOND = "while another connection is open"
-
-
-class Origin(NamedTuple):
-    """A temporary pod that repeats a failed request: on the source's node, on another, or in the other cluster."""
-
-    kind: Literal["pod", "node", "cluster"]
-    text: str
-
-
-class NameServer(NamedTuple):
-    """One of the pod's DNS servers, or one pod behind the DNS Service."""
-
-    text: str
-    is_pod: bool = False
-
-
-@dataclass
-class Inside:
-    """A destination pod's sockets before and after the requests, and its responses through a port forward."""
-
-    before: Sockets | None = None
-    after: Sockets | None = None
-    statuses: set[int] = field(default_factory=set)
-    error: str = ""
-    answer: Attempt | None = None
-    scheme: str = ""
-    """The scheme with which the pod gave that answer."""
-    without_prefix: Attempt | None = None
-    """The answer to the URL path without the prefix of the route's rule."""
-
-    def count(self, counter: str) -> int:
-        """Return how much a counter of the kernel rose during the requests."""
-        if not self.before or not self.after:
-            return 0
-        return self.after.counters.get(counter, 0) - self.before.counters.get(counter, 0)
-
-
-@dataclass
-class PlainEvidence:
-    """The evidence of one path. Fields stay empty if a step didn't run, and ``unavailable`` lists the reasons."""
-
-    title: str
-    context: str
-    pod: Manifest
-    target: Target
-    options: TraceOptions = field(default_factory=TraceOptions)
-    via: Via = "ephemeral"
-    start_s: float | None = None
-    scheme: str = ""
-    usual_scheme: str = ""
-    """The scheme that the objects and the port suggest."""
-    addresses: Sequence[str] = ()
-    proxy: str = ""
-    proxied: Attempt | None = None
-    """A request that failed through the proxy. The other requests then bypass the proxy."""
-    no_proxy: Sequence[str] = ()
-    """The assignments of variables with which the destination would bypass the proxy."""
-
-    lookups: list[Lookup] = field(default_factory=list)
-    cluster_lookup: Lookup | None = None
-    """The result of asking the cluster's DNS Service for the full name."""
-    dns: Leg = field(default_factory=Leg)
-    namesakes: Sequence[str] = ()
-    """Services with a name like the host's, or with the port of localhost, as CONTEXT/NAMESPACE/NAME."""
-    is_cluster_name: bool = False
-    parent: Backend | None = None
-    """The Service in an unresolved name of the form POD.SERVICE."""
-
-    first: Leg = field(default_factory=Leg)
-    route: Route | None = None
-    second: Leg | None = None
-    services: Sequence[PathService] = ()
-    own_range: str = ""
-    node_addresses: Sequence[str] = ()
-    strict_mtls: str = ""
-    registry_only: str = ""
-    departed: Sequence[str] = ()
-    """Destination pods that terminated during the trace."""
-    exited: Mapping[str, str] = field(default_factory=dict)
-    """Destination pods whose application exited during the trace, each with a description of the exit."""
-
-    request: Request | None = None
-    """The traced request, once its scheme is known."""
-    attempts: list[Attempt] = field(default_factory=list)
-    variations: dict[Variation, list[Attempt]] = field(default_factory=dict)
-    redirects: Sequence[str] = ()
-    """The URLs that redirected the request before it reached ``target``."""
-    is_looping: bool = False
-    origins: dict[Origin, Sequence[Attempt | Lookup]] = field(default_factory=dict)
-    name_servers: dict[NameServer, Sequence[Lookup]] = field(default_factory=dict)
-    log_lines: Sequence[str] = ()
-    stale_upstream: str = ""
-    """An address in these lines that no pod or Service has."""
-    changes: Sequence[str] = ()
-    workload: Manifest | None = None
-    """The controller of the source pod."""
-    direct: dict[Endpoint, list[Attempt]] = field(default_factory=dict)
-    inside: dict[Endpoint, Inside] = field(default_factory=dict)
-    routers: Sequence[str] = ()
-    plateau: Plateau | None = None
-    unavailable: dict[str, str] = field(default_factory=dict)
+    @property
+    def shown_target(self) -> str:
+        """Return the URL. A redirect can copy the value of a header into its path."""
+        return str(replace(self.target, scheme=self.scheme, path=hide_values(self.target.path, self.options.headers)))
 
     @property
     def mesh(self) -> str:
@@ -257,6 +141,11 @@ class PlainEvidence:
         return "connection" if self.attempts else "nothing"
 
     @property
+    def needs_own_answer(self) -> bool:
+        """Whether a proxy may have made up or delayed the answers, so that the pod's own answer matters."""
+        return self.tested == "proxy" or bool(self.route and len(self.slow) >= MIN_SAMPLES)
+
+    @property
     def reaches_destination(self) -> bool:
         """Whether a request succeeded, and no proxy responded in place of the destination."""
         return self.works and self.tested != "proxy"
@@ -265,6 +154,23 @@ class PlainEvidence:
     def failed_lookup(self) -> Lookup | None:
         """Return the first lookup if all lookups failed."""
         return self.lookups[0] if self.lookups and all(each.error for each in self.lookups) else None
+
+    @property
+    def has_impaired_lookups(self) -> bool:
+        """Whether lookups failed, needed a retry, or were all slow."""
+        is_slow = min((each.took_s for each in self.lookups), default=0) > SLOW_S / 2
+        return (
+            is_slow
+            or any(each.error or each.silent for each in self.lookups)
+            or bool(self.describe_watched(Phase.LOOKUP))
+        )
+
+    @property
+    def uses_cluster_dns(self) -> bool:
+        """Whether the lookups went to the cluster's DNS."""
+        spec = self.pod["spec"]
+        policies = ("ClusterFirstWithHostNet", *([] if spec.get("hostNetwork") else ["ClusterFirst"]))
+        return spec.get("dnsPolicy") in policies and any(not each.from_hosts for each in self.lookups)
 
     @property
     def leg(self) -> Leg:
@@ -332,4 +238,10 @@ class PlainEvidence:
 
     def describe_failures(self) -> str:
         """Return how many requests failed, and how."""
+        if self.watch and self.watch.failed:
+            return f"{self.watch.failed} of {self.watch.results.total()} requests failed ({self.failure})"
         return f"{len(self.failures)} of {len(self.attempts)} requests failed ({self.failure})"
+
+    def describe_watched(self, phase: Phase) -> str:
+        """Return how often a phase was slow during the watch, or an empty string if that is no problem."""
+        return self.watch.describe_delays(phase) if self.watch and self.watch.is_slow(phase) else ""

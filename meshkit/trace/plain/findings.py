@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
 
 from meshkit.kubernetes import get_name, kubectl
 from meshkit.runtime import hints
@@ -10,10 +11,13 @@ from meshkit.trace.cause import Cause, Detection, Finding, fill_placeholders
 from meshkit.trace.hops import PLAIN_HOPS
 from meshkit.trace.plain.causes import PLAIN_CAUSES
 from meshkit.trace.plain.causes.differences import LAST_RESORT
-from meshkit.trace.plain.evidence import PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.result import MOST_SEVERE_FIRST
 
 ORDER = list(PLAIN_HOPS)
+LATE = (LAST_RESORT, "container_restarted", "keepalive_mismatch", "proxy_logged_errors")
+"""Causes that follow all others of their severity, because they are vague or describe the past."""
 
 
 def find_causes(e: PlainEvidence) -> list[Finding]:
@@ -30,7 +34,7 @@ def find_causes(e: PlainEvidence) -> list[Finding]:
 
 
 def _rank(finding: Finding) -> tuple[int, bool, int]:
-    return MOST_SEVERE_FIRST.index(finding.severity), finding.code == LAST_RESORT, ORDER.index(finding.hop)
+    return MOST_SEVERE_FIRST.index(finding.severity), finding.code in LATE, ORDER.index(finding.hop)
 
 
 def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: Detection) -> Finding:
@@ -53,13 +57,21 @@ def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: De
     fix = hints.complete(fill_placeholders(detection.fix or cause.fix, names | dict(detection.names)))
     context = backend.context if backend and ORDER.index(hop) > ORDER.index("network") else e.context
     severity = detection.severity or cause.severity
-    is_redirected = e.redirects and severity != "note" and not e.is_looping
+    details = [] if severity == "note" else [*e.facts.get(cause.code, ()), *_explain_target(e)]
     return Finding(
         cause.code,
         hop,
         datacenter=detection.datacenter or context,
         fact=cause.fact,
-        text=detection.text + (f"; {e.redirects[0]} redirects to {e.target}" if is_redirected else ""),
+        text="; ".join((detection.text, *details)),
         fix=fix,
         severity=severity,
     )
+
+
+def _explain_target(e: PlainEvidence) -> Iterator[str]:
+    """Yield why the trace tested another destination than the user named."""
+    if e.redirects and not e.is_looping:
+        yield f"{e.redirects[0]} redirects to {e.shown_target}"
+    if e.replica_set and e.replica_set.traced in e.replica_set.advertised and not e.works:
+        yield f"the replica set advertises the member {e.replica_set.traced}"

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from statistics import median
 
@@ -13,6 +12,7 @@ from meshkit.trace.hops import Hop
 from meshkit.trace.plain.causes.dns import describe_lookup
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.findings import ORDER
+from meshkit.trace.plain.measurements import summarize, summarize_counts
 from meshkit.trace.plain.path import Backend, PolicyCheck
 from meshkit.trace.plain.sidecars import find_mesh
 from meshkit.trace.result import HopResult, HopVerdict, Verdict
@@ -33,11 +33,6 @@ def mark_hops(e: PlainEvidence, verdict: Verdict, first: Hop | None, cause: Find
             yield replace(result, verdict="not reached", took_s=None)
         elif result:
             yield result
-
-
-def summarize(results: Sequence[object]) -> str:
-    """Return how often each result occurred."""
-    return ", ".join(f"{text} ({count} of {len(results)})" for text, count in Counter(map(str, results)).items())
 
 
 def _describe_hops(e: PlainEvidence) -> Iterator[HopResult]:
@@ -68,6 +63,8 @@ def _describe_network(e: PlainEvidence) -> HopResult:
     opened = [each for each in e.attempts if each.stage != "connect"]
     what = "queries got a response" if e.transport == "UDP" else "connections opened"
     text = f"{len(opened)} of {len(e.attempts)} {what}" if e.attempts else "not tested"
+    if e.watch:
+        text = f"{e.watch.opened} of {e.watch.results.total()} {what}"
     text = "packets reach the destination's node" if e.arrives else text
     return _create_hop("network", opened or e.arrives, text, (each.connect_s for each in opened))
 
@@ -109,10 +106,11 @@ def _describe_application(e: PlainEvidence) -> HopResult:
     good = [each for each in e.attempts if each.ok]
     if not e.works:
         return _create_hop("application", None, "no response" if e.attempts else "not tested")
+    results = summarize_counts(e.watch.results) if e.watch else summarize(good)
     if e.tested != "application":
-        why = f"a proxy may have sent {summarize(good)}" if e.tested == "proxy" else summarize(good)
+        why = f"a proxy may have sent {results}" if e.tested == "proxy" else results
         return _create_hop("application", None, f"not tested; {why}")
-    text = summarize(good) + (f" at {e.target}" if e.redirects else "")
+    text = results + (f" at {e.shown_target}" if e.redirects else "")
     if handshakes := [each.tls_s for each in good if each.tls_s]:
         text += f", TLS handshake {1000 * median(handshakes):.0f} ms"
     return _create_hop("application", good, text, (each.response_s for each in good))

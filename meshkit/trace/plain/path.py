@@ -22,6 +22,7 @@ class Endpoint:
     is_ready: bool = True
     node: str = ""
     pod: Manifest | None = field(default=None, compare=False)
+    zone: str = ""
 
     def __str__(self) -> str:
         return f"pod {get_name(self.pod)}" if self.pod else f"endpoint {self.address}"

@@ -10,38 +10,19 @@ from datetime import UTC, datetime
 import pytest
 
 from fakes.kube import FakeCluster
+from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, SERVICE, create, create_pod
 from meshkit.report.trace import as_text
-from meshkit.trace.plain.arguments import Target
 from meshkit.trace.plain.collect.changes import list_changes
 from meshkit.trace.plain.collect.objects import Objects
 from meshkit.trace.plain.collect.proxy_log import select_lines
 from meshkit.trace.plain.diagnosis import diagnose
-from meshkit.trace.plain.evidence import Inside, NameServer, Origin, PlainEvidence
-from meshkit.trace.plain.path import Backend, Endpoint, Leg, Route
+from meshkit.trace.plain.measurements import Inside, NameServer, Origin
+from meshkit.trace.plain.path import Leg, Route
 from meshkit.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt, Lookup
 from meshkit.trace.sockets import Sockets
 
-
-def create_pod(name, **labels):
-    metadata = {"name": name, "namespace": "shop", "labels": labels, "creationTimestamp": "2026-01-01T00:00:00Z"}
-    spec = {"nodeName": "aks-3", "containers": [{"name": "main"}]}
-    return {"metadata": metadata, "spec": spec, "status": {"podIP": "10.0.0.1", "hostIP": "10.9.0.1"}}
-
-
-POD = create_pod("web")
-PORT = {"port": 80, "targetPort": 80, "protocol": "TCP"}
-SERVICE = {"metadata": create_pod("api")["metadata"], "spec": {"clusterIP": "10.1.0.1", "ports": [PORT]}}
-ENDPOINTS = [Endpoint(f"10.0.{n}.2", 80, node=f"aks-{n}", pod=create_pod(f"api-{n}")) for n in (1, 2)]
-BACKEND = Backend("aks", "shop", "api", "cluster IP", 80, SERVICE, PORT, ENDPOINTS, [each.pod for each in ENDPOINTS])
-GOOD = Attempt("10.1.0.1", "body", status=200, is_answer=True, protocol="http")
-DROPPED = Attempt("10.1.0.1", error=TIMEOUT)
 SAME_NODE = Origin("pod", "another pod on node aks-3")
 OTHER_NODE = Origin("node", "a pod on node aks-1")
-
-
-def create(*attempts, **fields):
-    evidence = PlainEvidence("path", "aks", POD, Target("api", 80), addresses=["10.1.0.1"], first=Leg(BACKEND))
-    return replace(evidence, attempts=list(attempts), **{"scheme": "http"} | fields)
 
 
 def get_patch(found):

@@ -13,7 +13,8 @@ from meshkit.trace.plain.arguments import Target
 from meshkit.trace.plain.causes import PLAIN_CAUSES
 from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.diagnosis import diagnose
-from meshkit.trace.plain.evidence import Inside, PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Inside, Variation
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck
 from meshkit.trace.plain.pod.messages import (
     CLOSED,

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 from meshkit.report import trace as report
 from meshkit.trace.plain.arguments import Target
 from meshkit.trace.plain.diagnosis import diagnose
-from meshkit.trace.plain.evidence import Inside, Origin, PlainEvidence
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Inside, Origin
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, Route
 from meshkit.trace.plain.pod import messages
 from meshkit.trace.plain.pod.messages import Attempt, Lookup

@@ -1,4 +1,4 @@
-"""Detect errors and delays in the application's responses."""
+"""Detect errors in the application's responses."""
 
 from __future__ import annotations
 
@@ -7,9 +7,10 @@ from http import HTTPStatus
 
 from meshkit.kubernetes import get_name
 from meshkit.protocols.catalog import TITLES
+from meshkit.protocols.urls import SCHEMES
 from meshkit.trace.cause import Causes, Detection, Detections
-from meshkit.trace.hops import Hop
-from meshkit.trace.plain.evidence import MIN_SAMPLES, SLOW_S, UPSTREAM_ERRORS, PlainEvidence, Variation
+from meshkit.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.plain.pod.messages import (
     CLOSED,
     DOUBTFUL_REFUSAL,
@@ -21,7 +22,6 @@ from meshkit.trace.plain.pod.messages import (
     REFUSAL,
     RESET,
     TIMEOUT,
-    Attempt,
 )
 
 CAUSES = Causes[PlainEvidence]("application")
@@ -36,11 +36,9 @@ REFUSAL_FIXES = {
 }
 """Fixes for the errors of servers."""
 
-REFUSING = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.MISDIRECTED_REQUEST)
-MISSING = (HTTPStatus.NOT_FOUND, HTTPStatus.GONE)
 
-
-def _detect(e: PlainEvidence, text: str) -> Detection:
+def detect_in_application(e: PlainEvidence, text: str) -> Detection:
+    """Return a detection whose fix needs no pod if the destination has none."""
     has_pod = e.backend and e.backend.pods
     return Detection(text, fix="" if has_pod else "search the destination's log for the user agent meshkit-trace")
 
@@ -76,7 +74,7 @@ def _detect_server_refuses(e: PlainEvidence) -> Detections:
     fix = next((fix for pattern, fix in REFUSAL_FIXES.items() if re.search(pattern, failure.reply)), "")
     if failure.marker == DOUBTFUL_REFUSAL and e.protocol == "postgres":
         fix = "name the application's user and database: meshkit trace {caller} postgres://USER@{host}:{port}/DATABASE"
-    yield Detection(text, fix=fix) if fix else _detect(e, text)
+    yield Detection(text, fix=fix) if fix else detect_in_application(e, text)
 
 
 @CAUSES.add(
@@ -84,14 +82,14 @@ def _detect_server_refuses(e: PlainEvidence) -> Detections:
     "the destination responds with a server error",
     symptom="requests get a status of 500 or more",
     evidence="the status comes from the application, or no proxy is known on the path",
-    fix=f"read the application's log: {LOGS}",
+    fix=f"correct the error in the application; for more of its log, run: {LOGS}",
     severity="suspected",
 )
 def _detect_response_error(e: PlainEvidence) -> Detections:
     if (failure := e.failure) and not failure.error and not failure.marker and not e.may_not_connect:
         own = {status for each in e.inside.values() for status in each.statuses}
         if failure.status in own or failure.is_relayed or not e.has_proxy:
-            yield _describe_gateway_error(e) or _detect(e, e.describe_failures())
+            yield _describe_gateway_error(e) or detect_in_application(e, e.describe_failures())
 
 
 def _describe_gateway_error(e: PlainEvidence) -> Detection | None:
@@ -100,10 +98,15 @@ def _describe_gateway_error(e: PlainEvidence) -> Detection | None:
     if not backend or not backend.pods or not e.failure or e.failure.status not in UPSTREAM_ERRORS:
         return None
     text = f"{e.describe_failures()}; the pod is a proxy, and its own upstream fails"
-    if e.stale_upstream:
+    upstream = e.upstream
+    if upstream and upstream.is_unused:
         fix = "restart the proxy, and let it resolve names again; nginx does so only with a resolver and a variable"
-        return Detection(f"{text}; it connects to {e.stale_upstream}, which no pod or Service has", fix=fix)
-    fix = "trace the path from that pod to its upstream: meshkit trace {source} UPSTREAM"
+        return Detection(f"{text}; it connects to {upstream}, which no pod or Service has", fix=fix)
+    if upstream:
+        text += f"; it connects to port {upstream.port} of {upstream}"
+        text += ", which has no ready endpoint for that port" if upstream.backend and upstream.backend.is_empty else ""
+    address = f"{upstream.address}:{upstream.port}" if upstream else "UPSTREAM"
+    fix = f"trace the path from that pod to its upstream: meshkit trace {{source}} {address}"
     return Detection(
         text, fix=fix, names={"source": f"{backend.context}/{backend.namespace}/{get_name(backend.pods[0])}"}
     )
@@ -123,7 +126,9 @@ def _detect_response_missing(e: PlainEvidence) -> Detections:
     is_late = e.failure and (e.failure.error == TIMEOUT or e.failure.status == HTTPStatus.GATEWAY_TIMEOUT)
     silent = [endpoint for endpoint, inside in e.inside.items() if inside.error == TIMEOUT]
     if is_late and silent:
-        yield _detect(e, f"{e.describe_failures()}; {silent[0]} doesn't respond through a port forward either")
+        yield detect_in_application(
+            e, f"{e.describe_failures()}; {silent[0]} doesn't respond through a port forward either"
+        )
 
 
 @CAUSES.add(
@@ -131,14 +136,25 @@ def _detect_response_missing(e: PlainEvidence) -> Detections:
     "the application closes connections without a complete response",
     symptom="clients report an empty reply or an unexpected end",
     evidence="the connection ends early, also from inside the destination pod or without any proxy on the path",
-    fix=f"check the protocol, and read the application's log: {LOGS}",
+    fix=f"correct the error in the application; for more of its log, run: {LOGS}",
     severity="suspected",
 )
 def _detect_response_aborted(e: PlainEvidence) -> Detections:
     if (failure := e.failure) and failure.error in (CLOSED, RESET) and failure.stage in ("response", "body"):
         is_direct = e.backend and not e.backend.is_external and not e.has_proxy and failure.error == CLOSED
         if is_direct or any(each.error == CLOSED for each in e.inside.values()):
-            yield _detect(e, e.describe_failures())
+            yield _suggest_scheme(e) or detect_in_application(e, e.describe_failures())
+
+
+def _suggest_scheme(e: PlainEvidence) -> Detection | None:
+    """Return a detection if the server's first bytes or the port's name show which protocol the port serves."""
+    spoken = e.failure.protocol if e.failure else ""
+    usual = e.usual_scheme if e.usual_scheme not in ("tcp", "http", "https") else ""
+    scheme = spoken or usual
+    if e.works or e.route or scheme not in SCHEMES or SCHEMES[scheme].protocol == e.protocol:
+        return None
+    fix = f"use another port, or this port's protocol: meshkit trace {{caller}} {scheme}://{{host}}:{{port}}"
+    return Detection(e.describe_failures(), fix=fix)
 
 
 @CAUSES.add(
@@ -151,7 +167,7 @@ def _detect_response_aborted(e: PlainEvidence) -> Detections:
 )
 def _detect_response_invalid(e: PlainEvidence) -> Detections:
     if e.failure and e.failure.error == INVALID_HTTP:
-        yield _detect(e, e.describe_failures())
+        yield detect_in_application(e, e.describe_failures())
 
 
 @CAUSES.add(
@@ -159,12 +175,12 @@ def _detect_response_invalid(e: PlainEvidence) -> Detections:
     "the port serves another protocol than HTTP",
     symptom="clients report a malformed response",
     evidence="the response doesn't start with a status line",
-    fix="check the port and the Service's targetPort, or trace the protocol's own URL or tcp://",
+    fix="use the application's HTTP port, also as the Service's targetPort",
     severity="suspected",
 )
 def _detect_response_not_http(e: PlainEvidence) -> Detections:
     if e.always_fails("response", NOT_HTTP):
-        yield Detection(e.describe_failures())
+        yield _suggest_scheme(e) or Detection(e.describe_failures())
 
 
 @CAUSES.add(
@@ -172,13 +188,15 @@ def _detect_response_not_http(e: PlainEvidence) -> Detections:
     "the port serves another protocol than the URL names",
     symptom="clients report a malformed response, or a gRPC client reports an HTTP status",
     evidence="the server's first bytes don't belong to the URL's protocol",
-    fix="check the port, the Service's targetPort, and that proxies on the path accept {protocol}",
+    fix="use a port on which the server or its proxy accepts {protocol}",
     severity="suspected",
 )
 def _detect_response_other_protocol(e: PlainEvidence) -> Detections:
     if (failure := e.failure) and not e.works and (failure.error == FOREIGN or failure.marker == NOT_GRPC):
         names = {"protocol": TITLES.get(e.protocol, e.scheme)}
-        yield Detection(e.describe_failures(), hop="load balancer" if e.route else None, names=names)
+        yield _suggest_scheme(e) or Detection(
+            e.describe_failures(), hop="load balancer" if e.route else None, names=names
+        )
 
 
 @CAUSES.add(
@@ -202,60 +220,10 @@ def _detect_response_only_http2(e: PlainEvidence) -> Detections:
     fix="let the application trust X-Forwarded-Proto from the proxy that ends TLS, or correct the redirect",
 )
 def _detect_redirect_loop(e: PlainEvidence) -> Detections:
+    fix = "" if e.scheme == "https" else "correct the redirect in the server"
     if e.failure and e.failure.marker == LOOP:
-        yield Detection(str(e.failure))
+        yield Detection(str(e.failure), fix=fix)
     elif e.is_looping:
-        yield Detection(f"the redirects return to an earlier URL: {', '.join([*e.redirects, str(e.target)][:4])}")
-
-
-@CAUSES.add(
-    "response_slow",
-    "the destination takes more than a second to respond",
-    symptom="requests are slow, although connections open quickly",
-    evidence="several responses take a second longer than a round trip, and no packets were lost",
-    fix=f"check the application's load, CPU limit and dependencies: {LOGS}",
-    severity="warning",
-)
-def _detect_response_slow(e: PlainEvidence) -> Detections:
-    slow = e.slow
-    if len(slow) >= MIN_SAMPLES and not any(each.syn_retransmits for each in e.attempts):
-        text = f"{len(slow)} of {len(e.all_attempts)} responses took up to {max(each.wait_s for each in slow):.1f} s"
-        pods = [str(each) for each, found in e.direct.items() if all(a.wait_s > SLOW_S for a in found)]
-        yield _detect(e, text + (f"; slow: {', '.join(pods[:3])}" if pods else ""))
-
-
-@CAUSES.add(
-    "request_rejected",
-    "the path works, but the destination rejects this request",
-    symptom="requests get a status from 400 to 499",
-    evidence="this is only a note if the server asks for a login, or if no URL path was given; it is a warning if "
-    "the server refuses the client or lacks the path, or if only some requests get the status",
-    fix="trace a URL path that needs no login with --path, and check the destination's rate limits",
-    severity="note",
-)
-def _detect_request_rejected(e: PlainEvidence) -> Detections:
-    if e.route and e.route.problem and all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts):
-        return  # the route's own cause explains it
-    statuses = e.odd_statuses
-    if len(odd := [each for each in e.attempts if each.status in statuses]) >= MIN_SAMPLES:
-        fix = (
-            "check that all servers behind the address have the same version and settings, and check their rate limits"
+        yield Detection(
+            f"the redirects return to an earlier URL: {', '.join([*e.redirects, e.shown_target][:4])}", fix=fix
         )
-        yield Detection(f"only {len(odd)} of {len(e.attempts)} requests got {odd[0]}", fix=fix, severity="warning")
-        return
-    rejected = [each for each in e.attempts if each.ok and each.status >= HTTPStatus.BAD_REQUEST]
-    if refusal := next((each for each in rejected if _is_refusal(e, each)), None):
-        fix = "check the URL path, and the server's rules for host names, client addresses and rates"
-        hop: Hop | None = "load balancer" if e.route and e.tested == "proxy" else None
-        yield Detection(f"{refusal}, without a request for a login", hop=hop, fix=fix, severity="warning")
-    elif rejected:
-        is_missing = rejected[0].status in MISSING
-        yield Detection(str(rejected[0]), fix="trace a URL path that exists with --path" if is_missing else "")
-
-
-def _is_refusal(e: PlainEvidence, attempt: Attempt) -> bool:
-    """Return whether the application's own request would get this status too. The trace can exceed a rate limit."""
-    if attempt.status == HTTPStatus.TOO_MANY_REQUESTS:
-        return attempt is e.attempts[0]
-    is_missing = attempt.status in MISSING and e.target.path != "/"
-    return is_missing or (attempt.status in REFUSING and not attempt.needs_login)

@@ -8,7 +8,8 @@ from meshkit.kubernetes import get_name, kubectl
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.plain.arguments import is_in_range, is_private
 from meshkit.trace.plain.causes import repairs
-from meshkit.trace.plain.evidence import PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.plain.pod.messages import (
     NO_HOST,
     NO_ROUTE,
@@ -39,7 +40,8 @@ def _detect_route(e: PlainEvidence, problem: str) -> Detections:
     "the Service's load balancer has no address",
     symptom="other clusters have no address to connect to",
     evidence="the Service's status has no address",
-    fix="read the Service's events: {kubectl} describe service {service}",
+    fix="correct what the Service's events report; without events, install a load balancer controller: "
+    "{kubectl} describe service {service}",
 )
 def _detect_load_balancer_pending(e: PlainEvidence) -> Detections:
     if e.backend and e.backend.entrance == "load balancer" and not e.target.host:

@@ -8,8 +8,9 @@ from typing import NamedTuple
 from meshkit.kubernetes import get_name
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.hops import Hop
-from meshkit.trace.plain.causes.endpoints import find_failing
-from meshkit.trace.plain.evidence import Origin, PlainEvidence
+from meshkit.trace.plain.causes.endpoints import describe_group, find_failing, find_unreliable, list_others
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Origin
 from meshkit.trace.plain.pod.messages import Attempt, Lookup
 
 CAUSES = Causes[PlainEvidence]("network")
@@ -30,7 +31,14 @@ class Difference(NamedTuple):
 
 def list_differences(e: PlainEvidence) -> list[Difference]:
     """Return the differences in the order of the path."""
-    finders = (_compare_name_servers, _compare_sources, _compare_addresses, _compare_route, _compare_endpoints)
+    finders = (
+        _compare_name_servers,
+        _compare_sources,
+        _compare_addresses,
+        _compare_route,
+        _compare_endpoints,
+        _compare_members,
+    )
     return [each for find in finders for each in find(e)]
 
 
@@ -47,10 +55,10 @@ def _compare_sources(e: PlainEvidence) -> Iterator[Difference]:
     if origin := working.get("pod"):
         sidecar = f" with its {e.mesh} proxy" if e.mesh else ""
         text = f"{subject} only from pod {get_name(e.pod)}{sidecar}; they work from {origin.text}"
-        fix = (
-            "check the pod's sidecar, its own firewall rules, and rules that name its address {pod_address}: "
-            "{kubectl_origin} describe pod {source_pod}"
+        advice = (
+            f"correct the {e.mesh} settings" if e.mesh else "remove the firewall rule for the address {pod_address}"
         )
+        fix = f"{advice} of this pod: {{kubectl_origin}} describe pod {{source_pod}}"
         yield Difference("source pod", text, fix)
     elif origin := working.get("node"):
         text = f"{subject} only from node {e.pod['spec']['nodeName']}; they work from {origin.text}"
@@ -95,14 +103,18 @@ def _compare_route(e: PlainEvidence) -> Iterator[Difference]:
 
 
 def _compare_endpoints(e: PlainEvidence) -> Iterator[Difference]:
-    if not (failing := find_failing(e)):
-        return
-    others = [each for each in (e.direct or e.inside) if each not in failing]
-    nodes = {each.node for each in failing}
-    where = ", ".join(map(str, list(failing)[:5]))
-    if len(nodes) == 1 and all(nodes) and nodes.isdisjoint(each.node for each in others):
-        where = f"{where}, {'the only endpoint' if len(failing) == 1 else 'all endpoints'} on node {min(nodes)}"
-    yield Difference("destination pod", f"requests fail only at {where}; they work at {others[0]}")
+    if failing := list(find_failing(e)) or find_unreliable(e):
+        others = list_others(e, failing)
+        text = f"requests fail only at {describe_group(failing, others)}; they work at {others[0]}"
+        yield Difference("destination pod", text)
+
+
+def _compare_members(e: PlainEvidence) -> Iterator[Difference]:
+    if (found := e.replica_set) and found.answers:
+        failing = [f"{name} ({result})" for name, result in found.results.items() if name not in found.answers]
+        if failing:
+            text = f"requests fail only at {', '.join(failing)}; they work at {', '.join(found.answers)}"
+            yield Difference("destination pod", text)
 
 
 @CAUSES.add(

@@ -1,4 +1,4 @@
-"""Detect why a name doesn't resolve, resolves slowly or resolves to the wrong address."""
+"""Detect why a name doesn't resolve, or resolves to the wrong address."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from meshkit.model.federation import is_address
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.plain.causes import repairs
 from meshkit.trace.plain.causes.endpoints import find_failing
+from meshkit.trace.plain.causes.forwarders import detect_upstream_failing
 from meshkit.trace.plain.causes.pod_states import describe_state
 from meshkit.trace.plain.causes.policies import detect_denial
-from meshkit.trace.plain.evidence import SLOW_S, PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.plain.pod.messages import (
     NO_DATA,
     NXDOMAIN,
@@ -21,7 +23,6 @@ from meshkit.trace.plain.pod.messages import (
 
 CAUSES = Causes[PlainEvidence]("dns")
 SERVER_ERRORS = ("SERVFAIL", "REFUSED")
-SEARCH_S = 0.1
 LOGS = "{kubectl_all} -n kube-system logs -l k8s-app=kube-dns --tail 50"
 
 
@@ -32,9 +33,15 @@ def _has_no_response(e: PlainEvidence) -> bool:
 
 def _is_unknown(e: PlainEvidence) -> bool:
     """Return whether the name doesn't exist. Upstream servers don't matter for the name of a Service."""
+    if _is_upstream_fault(e):
+        return False
     is_missing = not e.first.backend or (e.cluster_lookup and e.cluster_lookup.error == NXDOMAIN)
     errors = (NXDOMAIN, NO_DATA, *(SERVER_ERRORS if e.is_cluster_name and is_missing else ()))
     return bool(e.failed_lookup and e.failed_lookup.error in errors) and not _cluster_resolves(e)
+
+
+def _is_upstream_fault(e: PlainEvidence) -> bool:
+    return any(each.severity == "error" for each in detect_upstream_failing(e))
 
 
 def _cluster_resolves(e: PlainEvidence) -> bool:
@@ -112,7 +119,7 @@ def _detect_dns_alias_dangling(e: PlainEvidence) -> Detections:
     "the Service publishes no name for this pod",
     symptom="a name such as db-0.db is unknown, although the Service exists",
     evidence="the pod is missing or not ready, or its hostname and subdomain don't form the name",
-    fix="check the pod's state, and the replicas and serviceName of its StatefulSet: {kubectl} get pods,statefulsets",
+    fix="give the Service a ready pod with this hostname and subdomain: {kubectl} get pods,statefulsets",
 )
 def _detect_dns_pod_record_missing(e: PlainEvidence) -> Detections:
     service = e.parent
@@ -123,7 +130,8 @@ def _detect_dns_pod_record_missing(e: PlainEvidence) -> Detections:
     pod = next((each for each in service.pods if each["spec"].get("hostname", get_name(each)) == name), None)
     if not pod:
         if service.spec.get("clusterIP") == "None":
-            yield Detection(f"{service} selects no pod with the hostname {name}", names=names)
+            fix = "use the name of an existing pod, or add replicas: {kubectl} get pods,statefulsets"
+            yield Detection(f"{service} selects no pod with the hostname {name}", names=names, fix=fix)
     elif (other := pod["spec"].get("subdomain", "")) != service.name and (owners := _list_stateful_sets(pod)):
         fix = (
             f"delete StatefulSet {owners[0]} with --cascade=orphan, create it with serviceName {service.name}, and "
@@ -131,9 +139,12 @@ def _detect_dns_pod_record_missing(e: PlainEvidence) -> Detections:
         )
         yield Detection(f"StatefulSet {owners[0]} has the serviceName {other or 'none'}, not {service.name}", fix=fix)
     elif (pod["spec"].get("hostname"), pod["spec"].get("subdomain")) != (name, service.name):
-        yield Detection(f"pod {get_name(pod)} needs the hostname {name} and the subdomain {service.name}", names=names)
+        fix = "set these values as hostname and subdomain in the pod's spec"
+        yield Detection(f"pod {get_name(pod)} needs the hostname {name} and the subdomain {service.name}", fix=fix)
     elif not is_ready(pod) and not service.spec.get("publishNotReadyAddresses"):
-        yield Detection(f"pod {get_name(pod)} {describe_state(pod)}", names=names)
+        command = repairs.set_service_field(service, "publishNotReadyAddresses", value=True)
+        fix = f"make the pod ready; if it needs its name for that, publish unready pods: {command}"
+        yield Detection(f"pod {get_name(pod)} {describe_state(pod)}", fix=fix)
 
 
 def _list_stateful_sets(pod: Manifest) -> list[str]:
@@ -155,7 +166,9 @@ def _detect_dns_name_unknown(e: PlainEvidence) -> Detections:
     fix = ""
     if e.backend:
         text = f"{text}, although {e.backend} exists"
-        fix = f"check the name's domain and the DNS server: {LOGS}"
+        fix = f"repair the cluster's DNS, which lacks the Service's record: {LOGS}"
+        if _has_wrong_domain(e.target.host, e.failed_lookup):
+            fix = f"use the name {e.backend.name}.{e.backend.namespace}.svc, because the cluster has another domain"
     elif e.namesakes:
         context, namespace, name = e.namesakes[0].rsplit("/", 2)
         text += f"; similar Services: {', '.join(e.namesakes)}"
@@ -165,17 +178,27 @@ def _detect_dns_name_unknown(e: PlainEvidence) -> Detections:
     yield Detection(text, fix=fix, names={"destination": f"{next(iter(e.namesakes), '')}:{e.target.port}"})
 
 
+def _has_wrong_domain(host: str, lookup: Lookup) -> bool:
+    """Return whether a Service's full name ends with another domain than the pod's search list."""
+    domains = {name.removeprefix(f"{host}.svc.") for name in lookup.names if name.startswith(f"{host}.svc.")}
+    return bool(domains) and host.partition(".svc.")[2] not in ("", *domains)
+
+
 @CAUSES.add(
     "dns_server_error",
     "the DNS server returns an error for the name",
     symptom="the application reports a temporary failure in name resolution",
     evidence="all lookups end with SERVFAIL or REFUSED",
-    fix=f"check the server to which the cluster forwards this zone: {LOGS}",
+    fix=f"let the cluster's DNS forward this zone to a server that its pods can reach: {LOGS}",
     severity="suspected",
 )
 def _detect_dns_server_error(e: PlainEvidence) -> Detections:
     if e.failed_lookup and e.failed_lookup.error in SERVER_ERRORS and not _is_unknown(e):
-        yield Detection(describe_lookup(e.failed_lookup))
+        answers = e.forwarding.answers if e.forwarding else {}
+        working = [
+            f"its upstream {server} answers the source pod" for server, found in answers.items() if found[0].addresses
+        ]
+        yield Detection("; ".join((describe_lookup(e.failed_lookup), *working)))
 
 
 @CAUSES.add(
@@ -188,8 +211,9 @@ def _detect_dns_server_error(e: PlainEvidence) -> Detections:
 def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
     if e.works_with(Variation.OTHER_ADDRESS):
         origin = "/etc/hosts" if e.lookups[0].from_hosts else e.lookups[0].names[-1]
+        fix = "correct hostAliases in the pod's template" if e.lookups[0].from_hosts else "end the name with a dot"
         working = e.variations[Variation.OTHER_ADDRESS][0].address
-        yield Detection(f"{origin} has {e.addresses[0]}, which fails; DNS has {working}, which works")
+        yield Detection(f"{origin} has {e.addresses[0]}, which fails; DNS has {working}, which works", fix=fix)
 
 
 @CAUSES.add(
@@ -208,53 +232,6 @@ def _detect_dns_address_dead(e: PlainEvidence) -> Detections:
     if e.lookups and len(e.failures) > len(dead) and alive and not dead & alive:
         names = {"destination": str(replace(e.target, host=min(dead)))}
         yield Detection(f"{', '.join(sorted(dead))} fails ({e.failure}); {', '.join(sorted(alive))} works", names=names)
-
-
-@CAUSES.add(
-    "dns_unreliable",
-    "some DNS queries fail or get no response within a second",
-    symptom="some requests fail or take 5 seconds longer",
-    evidence="repeated lookups have different results, or need retries",
-    fix=f"check the load of the DNS pods, the pod's name servers and the loss of UDP packets: {LOGS}",
-    severity="warning",
-)
-def _detect_dns_unreliable(e: PlainEvidence) -> Detections:
-    bad = [each for each in e.lookups if each.error or each.silent]
-    if not e.failed_lookup and (len(bad) > 1 or any(each.error for each in bad)):
-        why = bad[0].error or f"no response from {bad[0].silent[0]} within a second"
-        first, *others = bad[0].servers or [""]
-        is_dead = others and all(each.addresses and set(each.silent) == {first} for each in e.lookups)
-        fix = f"repair the pod's first name server {first}, or remove it from the DNS settings" if is_dead else ""
-        yield Detection(f"{len(bad)} of {len(e.lookups)} lookups failed or needed a retry ({why})", fix=fix)
-
-
-@CAUSES.add(
-    "dns_search_overhead",
-    "each lookup tries the search domains before the name itself",
-    symptom="lookups of external names are slow, and load the DNS servers",
-    evidence="the name has fewer dots than ndots; this is only a note while it costs less than 100 ms",
-    fix="end the name with a dot, or set the option ndots to 1 in the pod's dnsConfig",
-    severity="warning",
-)
-def _detect_dns_search_overhead(e: PlainEvidence) -> Detections:
-    best = min((each for each in e.lookups if each.addresses), key=lambda each: each.search_s, default=None)
-    if best and best.names[1:] and best.names[-1] == e.target.host and not e.target.host.endswith(".cluster.local"):
-        text = f"{len(best.names) - 1} other names are tried first, which takes {1000 * best.search_s:.0f} ms"
-        yield Detection(text, severity="warning" if best.search_s > SEARCH_S else "note")
-
-
-@CAUSES.add(
-    "dns_slow",
-    "lookups take more than half a second",
-    symptom="each new connection is slow",
-    evidence="even the fastest of the repeated lookups is slow",
-    fix=f"check the DNS pods and their upstream servers: {LOGS}",
-    severity="warning",
-)
-def _detect_dns_slow(e: PlainEvidence) -> Detections:
-    fastest_s = min((each.took_s for each in e.lookups if not each.silent), default=0)
-    if not e.failed_lookup and fastest_s > SLOW_S / 2:
-        yield Detection(f"the fastest of {len(e.lookups)} lookups took {fastest_s:.1f} s")
 
 
 def describe_lookup(lookup: Lookup) -> str:

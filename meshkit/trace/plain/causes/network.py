@@ -5,7 +5,8 @@ from __future__ import annotations
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.plain.arguments import is_private
 from meshkit.trace.plain.causes.endpoints import find_failing, has_overflow
-from meshkit.trace.plain.evidence import MIN_SAMPLES, SLOW_S, PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import MIN_SAMPLES, SLOW_S, Variation
 from meshkit.trace.plain.pod.messages import (
     NO_HOST,
     NO_PORT,
@@ -14,6 +15,7 @@ from meshkit.trace.plain.pod.messages import (
     RESET,
     TIMEOUT,
 )
+from meshkit.trace.plain.watch_log import Phase
 
 CAUSES = Causes[PlainEvidence]("network")
 
@@ -172,14 +174,14 @@ def _detect_connections_capped(e: PlainEvidence) -> Detections:
     "idle_connections_dropped",
     "the path forgets idle connections without closing them",
     symptom="the first request after a pause hangs or is reset",
-    evidence="with --idle, a second request on the same connection fails, while new connections work",
+    evidence="with --idle, a request or a TCP keepalive fails after the pause, while new connections work",
     fix="send TCP keepalives more often, or raise the idle timeout of the load balancer or NAT gateway",
     severity="warning",
 )
 def _detect_idle_connections_dropped(e: PlainEvidence) -> Detections:
     idle = e.variations.get(Variation.IDLE, [])
     if idle and all(each.stage == "idle" and each.error in (TIMEOUT, RESET) for each in idle):
-        yield Detection(f"a request failed after a pause of {e.options.idle_s:g} s ({idle[0].error})")
+        yield Detection(f"connections don't survive a pause of {e.options.idle_s:g} s ({idle[0].error})")
 
 
 @CAUSES.add(
@@ -196,6 +198,8 @@ def _detect_handshakes_lost(e: PlainEvidence) -> Detections:
         explains = e.works and e.failures and all(each.error == TIMEOUT for each in e.failures)
         text = f"{lost} of {len(e.attempts)} handshakes needed a retransmission"
         yield Detection(text, severity="suspected" if explains else "warning")
+    elif lost < MIN_SAMPLES and (text := e.describe_watched(Phase.CONNECT)):
+        yield Detection(text)
 
 
 @CAUSES.add(

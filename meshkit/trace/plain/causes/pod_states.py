@@ -24,14 +24,18 @@ def describe_state(pod: Manifest) -> str:
 
 def describe_exit(before: Manifest, after: Manifest, port: int) -> str:
     """Return how the container that serves a port exited between two snapshots of its pod, or an empty string."""
-    owners = (container for container in get_containers(before) if _has_port(container, port))
-    name = next(owners, get_application(before))["name"]
+    name = find_server(before, port)["name"]
     old = _find_status(before, name)
     new = _find_status(after, name)
     ended = get_value(new, "state.terminated") or get_value(new, "lastState.terminated")
     if not ended or ended in (get_value(old, "state.terminated"), get_value(old, "lastState.terminated")):
         return ""
     return f"container {name} exited with code {ended['exitCode']} ({ended.get('reason')})"
+
+
+def find_server(pod: Manifest, port: int) -> Manifest:
+    """Return the container that declares a port, or else the application's container."""
+    return next((each for each in get_containers(pod) if _has_port(each, port)), get_application(pod))
 
 
 def _has_port(container: Manifest, port: int) -> bool:

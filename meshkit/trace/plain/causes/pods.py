@@ -7,8 +7,17 @@ from dataclasses import replace
 from meshkit.kubernetes import get_containers, get_name, is_ready
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.plain.causes import repairs
-from meshkit.trace.plain.causes.endpoints import find_deaf, find_empty, find_failing
-from meshkit.trace.plain.causes.pod_states import describe_state
+from meshkit.trace.plain.causes.endpoints import (
+    REVISION,
+    WORKLOAD,
+    find_deaf,
+    find_empty,
+    find_failing,
+    find_shared,
+    list_others,
+)
+from meshkit.trace.plain.causes.history import add_delay, list_abrupt
+from meshkit.trace.plain.causes.pod_states import describe_state, find_server
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Endpoint
 from meshkit.trace.plain.pod.messages import (
@@ -19,6 +28,7 @@ from meshkit.trace.plain.pod.messages import (
 )
 from meshkit.trace.plain.policies import find_port
 from meshkit.trace.plain.sidecars import find_mesh
+from meshkit.trace.pod_history import OUT_OF_MEMORY
 from meshkit.trace.sockets import Sockets
 
 CAUSES = Causes[PlainEvidence]("destination pod")
@@ -33,7 +43,7 @@ def _detect(endpoint: Endpoint, text: str) -> Detection:
     "no pod of the Service is ready",
     symptom="connections are refused",
     evidence="the selector matches pods, but Kubernetes reports none of them as ready",
-    fix="read the pod's state and events: {kubectl} describe pod {pod}",
+    fix="correct what the pod's state and events report: {kubectl} describe pod {pod}",
 )
 def _detect_destination_not_ready(e: PlainEvidence) -> Detections:
     if (backend := find_empty(e)) and backend.pods:
@@ -51,10 +61,15 @@ def _detect_destination_not_ready(e: PlainEvidence) -> Detections:
 )
 def _detect_destination_terminated(e: PlainEvidence) -> Detections:
     if e.departed and e.works and e.failure and (e.failure.error or e.may_not_connect):
-        yield Detection(f"{e.describe_failures()} while pod {', '.join(e.departed[:3])} terminated")
+        text = f"{e.describe_failures()} while pod {', '.join(e.departed[:3])} terminated"
+        if abrupt := list_abrupt(e):
+            yield Detection(f"{text}; the replaced endpoints have no preStop delay", fix=add_delay(e, abrupt[0]))
+        else:
+            yield Detection(text, fix="lengthen the pods' preStop delay and their terminationGracePeriodSeconds")
     elif e.exited and e.failure and (e.failure.error or e.may_not_connect):
         pod, how = next(iter(e.exited.items()))
-        fix = "check the memory limit, the liveness probe and the last exit: {kubectl} describe pod {pod}"
+        advice = "raise the container's memory limit" if OUT_OF_MEMORY in how else "remove the reason for the exit"
+        fix = f"{advice}: {{kubectl}} describe pod {{pod}}"
         yield Detection(f"{e.describe_failures()}; in pod {pod}, {how}", fix=fix, names={"pod": pod})
 
 
@@ -157,13 +172,14 @@ def _detect_mesh_policy_denies(e: PlainEvidence) -> Detections:
     "endpoint_roles_differ",
     "the Service mixes a master with read-only replicas",
     symptom="some writes fail with READONLY",
-    evidence="the Redis servers behind one cluster IP report different roles",
+    evidence="the Redis or MongoDB servers behind one cluster IP report different roles",
     fix="send writes to a Service that selects only the master, or let the client ask Sentinel for it: "
     "{kubectl} get services,pods --show-labels",
     severity="warning",
 )
 def _detect_endpoint_roles_differ(e: PlainEvidence) -> Detections:
-    roles = {each.reply for each in e.all_attempts if each.protocol == "redis" and each.ok and each.reply}
+    has_roles = e.protocol == "redis" or (e.replica_set and e.replica_set.options.is_direct)
+    roles = {each.reply for each in e.all_attempts if has_roles and each.ok and each.reply}
     if len(roles) > 1 and e.backend and e.backend.entrance != "pod address":
         pods = [f"{endpoint} has {found[0].reply}" for endpoint, found in e.direct.items() if found[0].ok]
         yield Detection(", ".join(pods[:5]) or f"the answers have {' and '.join(sorted(roles))}")
@@ -174,12 +190,29 @@ def _detect_endpoint_roles_differ(e: PlainEvidence) -> Detections:
     "some endpoints of the Service fail, while others work",
     symptom="some requests fail",
     evidence="all direct requests to one endpoint fail, and all requests to another succeed",
-    fix="repair or remove the endpoint, and check the selector and the readiness probe: "
-    "{kubectl} describe service {service}",
+    fix="repair or remove the endpoint: {kubectl} describe service {service}",
     severity="suspected",
 )
 def _detect_endpoint_failing(e: PlainEvidence) -> Detections:
     for endpoint, result in list(find_failing(e).items())[:3]:
         where = f"on node {endpoint.node} " if endpoint.node else ""
         found = _detect(endpoint, f"{where}fails ({result}), while other endpoints work")
+        found = replace(found, fix=_advise_on_failing(e, endpoint))
         yield found if e.failures else replace(found, severity="warning")
+
+
+def _advise_on_failing(e: PlainEvidence, endpoint: Endpoint) -> str:
+    """Return the fix that follows from what the failing endpoints share."""
+    if not endpoint.pod:
+        return ""
+    failing = list(find_failing(e))
+    shared = find_shared(failing, list_others(e, failing))
+    if WORKLOAD in shared:
+        return f"keep the pods of {shared[WORKLOAD]} out of the Service's selector: {{kubectl}} get pods --show-labels"
+    if REVISION in shared:
+        advice = f"replace revision {shared[REVISION]} with the revision that works"
+    elif "readinessProbe" in find_server(endpoint.pod, endpoint.port):
+        advice = "replace the pod, and let its readiness probe test this request, because the probe still passes"
+    else:
+        advice = "replace the pod, and add a readiness probe, without which failing pods stay in the Service"
+    return f"{advice}: {{kubectl}} describe pod {{pod}}"

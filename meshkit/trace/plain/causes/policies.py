@@ -95,7 +95,7 @@ def _detect_ingress_policy_denies(e: PlainEvidence) -> Detections:
     "the connection works, although NetworkPolicies don't allow it",
     symptom="none, until the cluster enforces its policies",
     evidence="all requests succeed, and no rule allows them",
-    fix="check that the cluster's network plugin enforces NetworkPolicies",
+    fix="turn on the enforcement of NetworkPolicies in the cluster's network plugin",
     severity="note",
 )
 def _detect_policy_not_enforced(e: PlainEvidence) -> Detections:

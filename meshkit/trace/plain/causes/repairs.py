@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Sequence
 
 from meshkit.kubernetes import Manifest, get_name, kubectl
+from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Backend
 
 
@@ -37,3 +38,12 @@ def set_port_field(backend: Backend, field: str, value: object, port: Manifest |
 def annotate(context: str, kind: str, manifest: Manifest, key: str, value: str) -> str:
     """Return a command that sets an annotation."""
     return create_command(context, "annotate", kind, manifest, "--overwrite", f"{key}={value}")
+
+
+def patch_server(e: PlainEvidence, container: Manifest) -> str:
+    """Return a command that merges fields into a container of the destination's workload, or an empty string."""
+    workload = e.server_workload
+    if not e.backend or not workload or workload["kind"] == "Job":
+        return ""
+    patch = json.dumps({"spec": {"template": {"spec": {"containers": [container]}}}})
+    return create_command(e.backend.context, "patch", workload["kind"], workload, "-p", patch)

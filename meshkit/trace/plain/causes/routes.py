@@ -161,7 +161,19 @@ def _detect_route_prefix_kept(e: PlainEvidence) -> Detections:
     shorter = inside.without_prefix if inside else None
     if e.route and shorter and shorter.is_success and all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts):
         text = f"{e.route} with the prefix {e.route.prefix} (HTTP status 404); without the prefix: {shorter}"
-        yield Detection(text, e.route.context, names=_describe(e.route))
+        yield Detection(text, e.route.context, names=_describe(e.route), fix=_advise_on_prefix(e.route))
+
+
+def _advise_on_prefix(route: Route) -> str:
+    if route.kind == "HTTPRoute":
+        way = "a URLRewrite filter"
+    elif _is_nginx(route):
+        way = f"the annotation {NGINX}/rewrite-target"
+    elif "traefik" in route.controller:
+        way = "a StripPrefix middleware"
+    else:
+        return ""
+    return f"remove the prefix with {way}: {{kubectl}} describe {{kind}} {{name}}"
 
 
 @CAUSES.add(
@@ -175,6 +187,8 @@ def _detect_route_refuses(e: PlainEvidence) -> Detections:
     route = e.route
     result = e.failure or next(iter(e.attempts), None)
     if not route or route.problem or not result or result.needs_login or e.tested != "proxy":
+        return
+    if e.target.is_websocket and result.status == HTTPStatus.BAD_REQUEST:
         return
     if result.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
         return

@@ -62,7 +62,7 @@ def _add_port(backend: Backend) -> str:
     "the Service's workload has no pods",
     symptom="connections are refused",
     evidence="the selector matches a workload's template, but no pod",
-    fix="scale the workload up, or find out why it creates no pods: {kubectl} get events",
+    fix="remove what keeps the workload from creating pods: {kubectl} get events",
 )
 def _detect_service_no_pods(e: PlainEvidence) -> Detections:
     if (backend := find_empty(e)) and backend.workloads:
@@ -86,13 +86,17 @@ def _detect_service_no_pods(e: PlainEvidence) -> Detections:
 def _detect_service_selects_nothing(e: PlainEvidence) -> Detections:
     if (backend := find_empty(e)) and backend.pods is not None and not backend.pods and not backend.workloads:
         selector = backend.spec["selector"]
-        known = {_format(get_stable_labels(pod)): get_name(pod) for pod in backend.neighbors}
-        near = [f"pod {known[each]} has {each}" for each in difflib.get_close_matches(_format(selector), known, 1, 0.4)]
-        yield Detection("; ".join((f"{backend} selects {_format(selector)}", *near)), fix=_correct_selector(backend))
+        meant = _correct_selector(backend)
+        pods = [pod for pod in backend.neighbors if meant.items() <= get_labels(pod).items()]
+        known = {_format(get_stable_labels(pod)): get_name(pod) for pod in pods}
+        closest = difflib.get_close_matches(_format(selector), known, n=1, cutoff=0 if meant else 0.4)
+        near = [f"pod {known[each]} has {each}" for each in closest]
+        fix = f"select these pods: {repairs.set_service_field(backend, 'selector', meant)}" if meant else ""
+        yield Detection("; ".join((f"{backend} selects {_format(selector)}", *near)), fix=fix)
 
 
-def _correct_selector(backend: Backend) -> str:
-    """Return a fix if the selector differs from one group of pods only by a typo, or by one label that they lack."""
+def _correct_selector(backend: Backend) -> dict[str, str]:
+    """Return the selector for the only group of pods that differs by a typo, or by one label that they lack."""
     selector = backend.spec["selector"]
     found = []
     for labels in map(get_labels, backend.neighbors):
@@ -104,7 +108,7 @@ def _correct_selector(backend: Backend) -> str:
         lacking = selector.keys() - labels.keys()
         if similar and len(lacking) <= 1 and len(similar) + len(lacking) == len(selector) and similar not in found:
             found.append(similar)
-    return f"select these pods: {repairs.set_service_field(backend, 'selector', found[0])}" if len(found) == 1 else ""
+    return found[0] if len(found) == 1 else {}
 
 
 @CAUSES.add(
@@ -175,7 +179,7 @@ def _detect_service_endpoint_dead(e: PlainEvidence) -> Detections:
     "the source's node doesn't forward the Service's address to its current pods",
     symptom="the pods work, but the Service doesn't",
     evidence="connections to the cluster IP fail, and all connections to the endpoints succeed",
-    fix="check kube-proxy or its replacement, and the firewalls of the source pod and of node {node}: "
+    fix="restart kube-proxy or its replacement on node {node}, so that it writes the Service's rules again: "
     "{kubectl_all} -n kube-system get pods -o wide",
     severity="suspected",
 )

@@ -43,14 +43,18 @@ def _detect_proxy_not_bypassed(e: PlainEvidence) -> Detections:
     "the pod's HTTP proxy is unreachable or refuses the request",
     symptom="all requests through the proxy fail",
     evidence="the connection or the tunnel to the proxy fails, or the proxy asks for a login",
-    fix="check the proxy's address, login and rules, or trace the path to the proxy: "
-    "meshkit trace {caller} tcp://{proxy}",
+    fix="trace the path to the proxy: meshkit trace {caller} tcp://{proxy}",
 )
 def _detect_proxy_failed(e: PlainEvidence) -> Detections:
-    if e.proxied and not e.works:
-        is_refused = e.proxied.stage == "tunnel" and e.proxied.status == HTTPStatus.FORBIDDEN
-        if is_refused or e.proxied.stage == "connect" or e.proxied.status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
-            yield Detection(f"through proxy {e.proxy}: {e.proxied}", names={"proxy": shlex.quote(e.proxy)})
+    if not e.proxied or e.works:
+        return
+    text = f"through proxy {e.proxy}: {e.proxied}"
+    if e.proxied.stage == "connect":
+        yield Detection(text, names={"proxy": shlex.quote(e.proxy)})
+    elif e.proxied.status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+        yield Detection(text, fix="put a valid login into the URL in the pod's proxy variable")
+    elif e.proxied.stage == "tunnel" and e.proxied.status == HTTPStatus.FORBIDDEN:
+        yield Detection(text, fix="allow {host} and port {port} in the proxy's rules")
 
 
 @CAUSES.add(
@@ -58,7 +62,7 @@ def _detect_proxy_failed(e: PlainEvidence) -> Detections:
     "the sidecar of the source pod is not ready",
     symptom="all connections from the pod are refused or reset",
     evidence="the requests fail, and Kubernetes reports the sidecar as not ready",
-    fix="read the sidecar's log: {kubectl_origin} logs {source_pod} --all-containers --tail 50",
+    fix="correct the error in the sidecar's log: {kubectl_origin} logs {source_pod} --all-containers --tail 50",
 )
 def _detect_source_proxy_down(e: PlainEvidence) -> Detections:
     for status in get_container_statuses(e.pod):

@@ -14,8 +14,10 @@ from meshkit.model.federation import is_address
 from meshkit.protocols.urls import SCHEMES
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.hops import Hop
-from meshkit.trace.plain.evidence import PlainEvidence, Variation
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.plain.pod.messages import (
+    WANTS_CERTIFICATE,
     WANTS_TLS,
 )
 
@@ -35,6 +37,12 @@ def _get_hop(e: PlainEvidence) -> Hop | None:
     return "load balancer" if e.route else None
 
 
+def _has_extension(certificate: x509.Certificate, kind: type[x509.ExtensionType]) -> bool:
+    with suppress(x509.DuplicateExtension, ValueError):
+        return any(isinstance(each.value, kind) for each in certificate.extensions)
+    return False
+
+
 def _get_names(certificate: x509.Certificate) -> list[str]:
     with suppress(x509.ExtensionNotFound, x509.DuplicateExtension, ValueError):
         return [
@@ -49,7 +57,7 @@ def _get_names(certificate: x509.Certificate) -> list[str]:
     "the destination's certificate has expired or is not valid yet",
     symptom="clients reject the handshake",
     evidence="the time on the source's node is outside the certificate's validity",
-    fix="renew the certificate and reload the server, or correct the node's clock",
+    fix="renew the certificate and reload the server",
 )
 def _detect_tls_certificate_expired(e: PlainEvidence) -> Detections:
     for certificate, now in _list_certificates(e):
@@ -59,6 +67,7 @@ def _detect_tls_certificate_expired(e: PlainEvidence) -> Detections:
             yield Detection(
                 f"valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}; it is {now:%Y-%m-%d %H:%M} UTC",
                 hop=_get_hop(e),
+                fix="correct the clock of node {node} or of the certificate's issuer" if now < start else "",
             )
 
 
@@ -81,6 +90,11 @@ def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
                 text = f"{name} {route.missing_certificate}, so the controller uses its default; {text}"
                 fix = "put a Secret with the host's certificate into the Ingress's namespace, and name it in spec.tls"
             yield Detection(text, hop=_get_hop(e), fix=fix, severity="error" if e.target.scheme else "note")
+        elif e.target.scheme in ("https", "h2", "grpcs") and not _has_extension(
+            certificate, x509.SubjectAlternativeName
+        ):
+            text = f"the certificate has {host} only as its common name, which Go and browsers ignore"
+            yield Detection(text, hop=_get_hop(e), fix="add {host} as a subject alternative name", severity="warning")
 
 
 @CERTIFICATES.add(
@@ -88,15 +102,30 @@ def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
     "the destination's certificate doesn't lead to a trusted CA",
     symptom="clients without this CA reject the handshake",
     evidence="verification fails; without --ca-file this is only a note, because the application may have other CAs",
-    fix="add the issuer's CA to the application's trusted CAs, and let the server send its whole chain; "
-    "to test that, pass those CAs with --ca-file",
+    fix="add the issuer's CA to the application's trusted CAs; to test that, pass those CAs with --ca-file",
 )
 def _detect_tls_untrusted(e: PlainEvidence) -> Detections:
-    errors = [each.error for each in e.variations.get(Variation.VERIFIED, ()) if "VERIFY_FAILED" in each.error]
-    if errors and (presented := list(_list_certificates(e))):
-        certificate, _ = presented[0]
-        text = f"{errors[0]}; the issuer is {certificate.issuer.rfc4514_string()}"
-        yield Detection(text, hop=_get_hop(e), severity="error" if e.options.ca else "note")
+    failed = next((each for each in e.variations.get(Variation.VERIFIED, ()) if "VERIFY_FAILED" in each.error), None)
+    if not failed or not (presented := list(_list_certificates(e))):
+        return
+    certificate, now = presented[0]
+    text = f"{failed.error}; the issuer is {certificate.issuer.rfc4514_string()}"
+    fix = ""
+    is_certain = bool(e.options.ca)
+    if certificate.issuer == certificate.subject:
+        fix = "add this self-signed certificate to the application's trusted CAs; to test that, pass it with --ca-file"
+    elif "expired" in failed.error and now <= certificate.not_valid_after_utc:
+        fix = "replace the expired CA certificate in the chain"
+        is_certain = True
+    elif failed.chain_length == 1 and "local issuer" in failed.error:
+        text += "; the server sent only its own certificate, without the issuer's"
+        # Only public CAs log their certificates, and their roots never sign a server's certificate.
+        is_certain |= _has_extension(certificate, x509.PrecertificateSignedCertificateTimestamps)
+        if is_certain:
+            fix = "append the issuer's intermediate certificate to the server's; if the issuer is a root, trust it"
+    elif failed.chain_length > 1:
+        text += f"; the server sent a chain of {failed.chain_length} certificates"
+    yield Detection(text, hop=_get_hop(e), fix=fix, severity="error" if is_certain else "note")
 
 
 @CERTIFICATES.add(
@@ -124,7 +153,8 @@ def _detect_tls_certificate_expiring(e: PlainEvidence) -> Detections:
 def _detect_tls_expected(e: PlainEvidence) -> Detections:
     is_plain = e.scheme and not SCHEMES[e.scheme].has_tls
     if is_plain and not e.works and any(a.tls_s for a in e.variations.get(Variation.OTHER_SCHEME, ())):
-        yield Detection(f"without TLS: {e.failure}; a TLS handshake succeeds")
+        fix = "add tls=true to the URL" if e.protocol == "mongodb" else ""
+        yield Detection(f"without TLS: {e.failure}; a TLS handshake succeeds", fix=fix)
     elif e.failure and e.failure.marker == WANTS_TLS:
         yield Detection(
             str(e.failure), fix="use TLS on the connection to the application, also from proxies in front of it"
@@ -143,19 +173,26 @@ def _detect_tls_not_offered(e: PlainEvidence) -> Detections:
         a for a in e.variations.get(Variation.OTHER_SCHEME, ()) if a.is_answer and a.status != HTTPStatus.BAD_REQUEST
     ]
     if plain and e.always_fails("tls") and plain[0].ok:
-        yield Detection(f"{e.failure}; without TLS: {plain[0]}")
+        fix = "add tls=false to the URL; mongodb+srv:// uses TLS by default" if e.protocol == "mongodb" else ""
+        yield Detection(f"{e.failure}; without TLS: {plain[0]}", fix=fix)
 
 
 @HANDSHAKES.add(
     "tls_client_certificate_required",
     "the destination requires a client certificate",
-    symptom="clients without a certificate are rejected; the trace has none, so its verdict is unknown",
-    evidence="the server asks for a certificate during the handshake, and then ends the connection",
-    fix="check that the application sends a certificate that the destination trusts",
+    symptom="clients without a certificate are rejected; the trace has none",
+    evidence="the server asks for a certificate during the handshake, and then sends an error page about it; "
+    "if it only ends the connection, the verdict is unknown",
+    fix="give the application a client certificate that the destination trusts",
     severity="suspected",
 )
 def _detect_tls_client_certificate_required(e: PlainEvidence) -> Detections:
-    if e.needs_certificate:
+    if e.failure and e.failure.marker == WANTS_CERTIFICATE:
+        text = (
+            f"the server asks for a client certificate, and answers requests without one with status {e.failure.status}"
+        )
+        yield Detection(text, hop=_get_hop(e), severity="error")
+    elif e.needs_certificate:
         yield Detection("the path works up to the TLS handshake; the trace has no client certificate")
 
 
@@ -167,5 +204,7 @@ def _detect_tls_client_certificate_required(e: PlainEvidence) -> Detections:
     fix="enable TLS 1.2 or later and the name {host} in the server",
 )
 def _detect_tls_handshake_rejected(e: PlainEvidence) -> Detections:
-    if e.always_fails("tls", "TLSV1_ALERT_PROTOCOL_VERSION", "UNSUPPORTED_PROTOCOL", "TLSV1_UNRECOGNIZED_NAME"):
-        yield Detection(str(e.failure))
+    if e.always_fails("tls", "TLSV1_ALERT_PROTOCOL_VERSION", "UNSUPPORTED_PROTOCOL"):
+        yield Detection(str(e.failure), fix="enable TLS 1.2 or later in the server")
+    elif e.always_fails("tls", "TLSV1_UNRECOGNIZED_NAME"):
+        yield Detection(str(e.failure), fix="give the server a certificate for the name {host}")

@@ -21,6 +21,7 @@ from meshkit.runtime.repeats import repeated
 from meshkit.trace.plain.collect.containers import Container
 from meshkit.trace.plain.pod import messages
 from meshkit.trace.plain.pod.messages import Attempt, Burst, Lookup, Question, Request, Task
+from meshkit.trace.plain.request_headers import hide_values
 
 PROGRAM = Program(
     name="trace",
@@ -59,7 +60,10 @@ class Agent:
         except (ValueError, TypeError) as error:
             hint = "check that the pod still runs, and that --image has Python 3.11 or later"
             raise MeshkitError("the trace program in the pod returned no valid result", hint) from error
-        return [replace(each, reply=redact(each.reply)) if isinstance(each, Attempt) else each for each in results]
+        return [
+            hide_secrets(each, task) if isinstance(task, Request) else each
+            for task, each in zip(tasks, results, strict=True)
+        ]
 
     def send(self, request: Request) -> Attempt:
         """Send one request."""
@@ -80,6 +84,11 @@ class Agent:
         except LostConnectionError:
             self.close()
             raise
+
+
+def hide_secrets(attempt: Attempt, request: Request) -> Attempt:
+    """Return a result without the secrets that the server's reply may quote."""
+    return replace(attempt, reply=redact(hide_values(attempt.reply, request.headers)))
 
 
 def require_program() -> None:

@@ -124,7 +124,10 @@ def _find_exact(objects: Objects, address: str, target: Target, matches: Matches
                 port=port,
             )
             yield replace(
-                single, endpoints=[Endpoint(address, port, pod=pod)], pods=[pod], transport=target.transport or "TCP"
+                single,
+                endpoints=[Endpoint(address, port, node=pod["spec"].get("nodeName", ""), pod=pod)],
+                pods=[pod],
+                transport=target.transport or "TCP",
             )
 
 
@@ -157,12 +160,18 @@ def read_backend(objects: Objects, service: Manifest, entrance: Entrance, port: 
             each for each in workloads if selector.items() <= each["spec"]["template"]["metadata"]["labels"].items()
         ]
         backend = replace(backend, neighbors=objects.list_pods(namespace, {}) or (), workloads=owners)
-    slices = objects.list(SLICES, namespace, selector=f"kubernetes.io/service-name={name}")
+    slices = list_slices(objects, service)
     if slices is None:
         return replace(backend, pods=pods)
     known = pods if selector else objects.list_pods(namespace, {})
     endpoints = dict.fromkeys(each for item in slices for each in _parse_slice(backend, item, known or ()))
     return replace(backend, pods=pods, endpoints=list(endpoints))
+
+
+def list_slices(objects: Objects, service: Manifest) -> Sequence[Manifest] | None:
+    """Return a Service's EndpointSlices, or None if they can't be read."""
+    selector = f"kubernetes.io/service-name={get_name(service)}"
+    return objects.list(SLICES, service["metadata"]["namespace"], selector=selector)
 
 
 def _parse_slice(backend: Backend, item: Manifest, pods: Sequence[Manifest]) -> Iterator[Endpoint]:
@@ -184,4 +193,5 @@ def _parse_slice(backend: Backend, item: Manifest, pods: Sequence[Manifest]) -> 
                 is_ready=is_ready,
                 node=each.get("nodeName", ""),
                 pod=by_address.get(address),
+                zone=each.get("zone", ""),
             )

@@ -26,6 +26,12 @@ def list_changes(evidence: PlainEvidence, clusters: Sequence[Objects], now: date
     return [f"{format_age(age)} ago: {name} {action}" for age, name, action in recent[:MAX_CHANGES]]
 
 
+def get_last_write(manifest: Manifest) -> datetime:
+    """Return when an object was created or last changed, apart from its status."""
+    time, _ = max(_list_writes(manifest))
+    return datetime.fromisoformat(time)
+
+
 def _list_objects(evidence: PlainEvidence, clusters: dict[str, Objects]) -> Iterator[tuple[str, str, Manifest]]:
     pods = [(evidence.context, evidence.pod)]
     for leg in filter(None, (evidence.dns, evidence.first, evidence.second)):

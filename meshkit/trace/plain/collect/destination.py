@@ -8,15 +8,16 @@ from dataclasses import dataclass, field, replace
 
 from meshkit.kubernetes import get_name, get_value
 from meshkit.model.federation import is_address
-from meshkit.protocols.urls import SCHEMES
+from meshkit.protocols.urls import OVER_HTTP, SCHEMES
 from meshkit.trace.plain.arguments import is_in_range, is_private
 from meshkit.trace.plain.collect import backends, dns_path, istio, legs, routes
 from meshkit.trace.plain.collect.agent import Agent
-from meshkit.trace.plain.collect.objects import Objects
+from meshkit.trace.plain.collect.objects import Objects, get_cluster
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Backend, Leg, Route
 from meshkit.trace.plain.pod.messages import Question
 from meshkit.trace.plain.policies import Party
+from meshkit.trace.plain.request_headers import apply_host
 from meshkit.trace.plain.sidecars import find_mesh
 
 MAX_HOST_NAMES = 50
@@ -39,7 +40,7 @@ class Survey:
 
     def get_cluster(self, context: str) -> Objects:
         """Return a cluster by its context."""
-        return next(each for each in self.clusters if each.context == context)
+        return get_cluster(self.clusters, context)
 
     def resolve(self) -> None:
         """Find the destination's addresses. If that fails, read the objects that DNS depends on."""
@@ -65,7 +66,8 @@ class Survey:
         if backend and backend.entrance == "pod address" and backend.context != evidence.context and backend.ready:
             evidence.addresses = [each.address for each in backend.ready[:MAX_ADDRESSES]]
         evidence.first = self._read_leg(backend)
-        route = None if named or evidence.failed_lookup else self._find_route(backend)
+        has_own_name = named and apply_host(evidence.target, evidence.headers) == evidence.target
+        route = None if has_own_name or evidence.failed_lookup else self._find_route(backend)
         if not route or (backend and str(route.backend) == str(backend)):
             return
         evidence.route = route
@@ -102,18 +104,21 @@ class Survey:
 
     def _find_route(self, backend: Backend | None) -> Route | None:
         """Return the route of an HTTP request. A name can also lead to the cluster IP of an ingress controller."""
-        target = self.evidence.target
-        if target.scheme and SCHEMES[target.scheme].protocol not in routes.PROTOCOLS:
+        headers = self.evidence.headers
+        target = apply_host(self.evidence.target, headers)
+        if target.scheme and SCHEMES[target.scheme].protocol not in OVER_HTTP:
             return None
         if backend and not backend.is_external:
             is_own_name = is_address(target.host) or target.host.partition(".")[0] == backend.name
             if is_own_name or backend.entrance != "cluster IP":
                 return None
             public = set(backends.get_public_addresses(backend.service))
-            return routes.find_route(self.get_cluster(backend.context), target, lambda found: bool(public & {*found}))
+            return routes.find_route(
+                self.get_cluster(backend.context), target, lambda found: bool(public & {*found}), headers
+            )
         clusters = [self.get_cluster(backend.context)] if backend else self.clusters
         for cluster in clusters:
-            if route := routes.find_route(cluster, target, self._matches):
+            if route := routes.find_route(cluster, target, self._matches, headers):
                 return route
         return None
 

@@ -34,6 +34,12 @@ def read_dns_path(home: Objects, pod: Manifest, lookups: Sequence[Lookup]) -> Le
     return replace(leg, egress=_confirm(leg.egress), ingress=_confirm(leg.ingress)) if lookups else leg
 
 
+def list_dns_pods(home: Objects) -> Sequence[Manifest]:
+    """Return the pods of the cluster's DNS that are not terminating."""
+    pods = home.list_pods("kube-system", {"k8s-app": "kube-dns"}) or ()
+    return [each for each in pods if "deletionTimestamp" not in each["metadata"]]
+
+
 def _read_service(home: Objects, pod: Manifest, service: Manifest, protocol: str, *, has_lookups: bool) -> Leg:
     """Check the path to a DNS Service, or to the cache that takes the Service's queries on the pod's node."""
     backend = backends.read_backend(home, service, "cluster IP", DNS_PORT, "UDP")

@@ -10,14 +10,14 @@ from itertools import cycle, islice
 from typing import Any, NamedTuple
 
 from meshkit.trace.plain.causes.endpoints import find_failing
-from meshkit.trace.plain.collect import negotiation
+from meshkit.trace.plain.collect import idle, negotiation
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.inspection import Inspector
-from meshkit.trace.plain.collect.negotiation import TWINS
-from meshkit.trace.plain.evidence import MIN_SAMPLES, PlainEvidence, Variation
+from meshkit.trace.plain.collect.variations import vary
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.trace.plain.pod.messages import (
     TIMEOUT,
-    Attempt,
     Burst,
     Question,
     Request,
@@ -40,11 +40,8 @@ REPEATED_CONNECT_S = 2.2
 SMALL_BURST = 16
 BURST_MARGIN_S = 0.1
 
-# A header that fills two packets, a segment that fits the smallest MTU of IPv4, and how much repeats download.
-PADDING = 3000
-SMALL_SEGMENT = 500
 REPEAT_BYTES = 32 << 10
-PADDED = ("http", "http2", "grpc")
+ENDPOINT_SAMPLES = 80
 
 # If this share of requests fails at random, 8 requests in a row succeed in less than 2% of traces.
 LOW_RATE_REQUESTS = 8
@@ -72,23 +69,10 @@ def measure(evidence: PlainEvidence, agent: Agent, inspector: Inspector) -> None
         _measure_sparingly(evidence, agent, inspector, request)
     else:
         _measure_repeatedly(evidence, agent, inspector, request)
-    if evidence.works and evidence.tested == "proxy" and not evidence.inside:
+    if evidence.works and evidence.needs_own_answer and not evidence.inside:
         inspector.ask_pods()
     if evidence.works:
-        _test_idle(evidence, agent, request)
-
-
-def _test_idle(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
-    """Test an idle connection on request, or list what the protocol leaves untested."""
-    if evidence.options.idle_s and evidence.protocol == "http":
-        idle = replace(request, idle_s=evidence.options.idle_s)
-        evidence.variations[Variation.IDLE] = agent.run([idle, idle], [MAX_PAUSE_S])
-    elif evidence.tested == "connection":
-        evidence.unavailable["response, large packets and idle connections"] = "the trace only opened TCP connections"
-    elif evidence.protocol not in PADDED:
-        evidence.unavailable["login, large packets and idle connections"] = "the trace sends only the first message"
-    elif evidence.options.idle_s:
-        evidence.unavailable["idle connections"] = "--idle needs HTTP/1.1"
+        idle.measure(evidence, agent, request)
 
 
 def _measure_sparingly(evidence: PlainEvidence, agent: Agent, inspector: Inspector, request: Request) -> None:
@@ -117,6 +101,7 @@ def _measure_repeatedly(evidence: PlainEvidence, agent: Agent, inspector: Inspec
             repeat(evidence, agent, request)
             _hold_connections(evidence, agent, request)
         _slow_down(evidence, agent, request)
+        _sample_endpoints(evidence, agent, request)
     elif evidence.options.connections:
         with inspector.around():
             _hold_connections(evidence, agent, request)
@@ -135,6 +120,18 @@ def _slow_down(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
         request = replace(request, address=failures[0].address, max_bytes=REPEAT_BYTES)
         results = agent.run([request] * count, [MAX_PAUSE_S] * (count - 1))
         evidence.variations[Variation.LOW_RATE] = results[SETTLING_REQUESTS:]
+
+
+def _sample_endpoints(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
+    """Send more requests to each endpoint, to find one that fails only sometimes."""
+    is_unclear = evidence.works and evidence.failures and not find_failing(evidence)
+    if is_unclear and len(evidence.direct) > 1 and not evidence.slow and Variation.LOW_RATE not in evidence.variations:
+        endpoints = list(evidence.direct) * (ENDPOINT_SAMPLES // len(evidence.direct))
+        requests = [
+            replace(request, address=each.address, port=each.port, max_bytes=REPEAT_BYTES) for each in endpoints
+        ]
+        for endpoint, result in zip(endpoints, agent.run(requests, [MIN_PAUSE_S] * len(requests)), strict=True):
+            evidence.direct[endpoint].append(result)
 
 
 def _hold_connections(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
@@ -167,7 +164,7 @@ def repeat(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
     if not failure or failure.stage != "body":
         request = replace(request, max_bytes=REPEAT_BYTES)
     plan = list(_plan_repeats(evidence, request, count))
-    for variation, varied in _vary(evidence, agent, request):
+    for variation, varied in vary(evidence, agent, request):
         plan.append(Planned(varied, evidence.variations.setdefault(variation, []).append))
     if evidence.always_fails("connect") and not evidence.mesh and evidence.transport == "TCP":
         # It starts first, because routers limit their rate of ICMP errors.
@@ -204,46 +201,3 @@ def _plan_repeats(evidence: PlainEvidence, request: Request, count: int) -> Iter
             yield Planned(direct, evidence.direct.setdefault(each, []).append, 1 / len(endpoints))
         if len(backend.ready) > MAX_ENDPOINTS:
             evidence.unavailable["some endpoints"] = f"the trace tried {MAX_ENDPOINTS} of {len(backend.ready)}"
-
-
-def _vary(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
-    failure = evidence.failure
-    large = replace(request, padding=PADDING)
-    if evidence.risk and not evidence.always_fails("connect"):
-        return
-    if any(each.certificate for each in evidence.attempts):
-        yield Variation.VERIFIED, replace(request, verify=True, ca=evidence.options.ca)
-    if evidence.protocol in PADDED and not evidence.always_fails("connect"):
-        if failure or Variation.LARGE in evidence.variations:
-            yield from [(Variation.SMALL_PACKETS, replace(large, segment_size=SMALL_SEGMENT))] * 2
-        if not failure and Variation.LARGE in evidence.variations:
-            large = replace(large, timeout_s=large.timeout_s / 2)  # the first large request has had the whole time
-        yield Variation.LARGE, large
-    is_rejected = all(each.status == 400 for each in evidence.attempts)  # noqa: PLR2004 - HTTP status
-    if not evidence.works or is_rejected:
-        yield from _vary_failure(evidence, request, failure or evidence.attempts[0])
-    if not evidence.works:
-        yield from _vary_address(evidence, agent, request)
-
-
-def _vary_address(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
-    if evidence.lookups and not (first := evidence.lookups[0]).error:
-        name = evidence.target.host if first.from_hosts else f"{evidence.target.host.rstrip('.')}."
-        if first.from_hosts or ("." in evidence.target.host and ".svc" not in name and f"{first.names[-1]}." != name):
-            others = set(agent.resolve(Question(name, use_hosts=False)).addresses) - set(first.addresses)
-            if others:
-                yield Variation.OTHER_ADDRESS, replace(request, address=min(others))
-
-
-def _vary_failure(evidence: PlainEvidence, request: Request, failure: Attempt) -> Iterator[tuple[Variation, Request]]:
-    if failure.stage == "connect":
-        backend = evidence.first.backend
-        known = [each["port"] for each in backend.spec.get("ports", ())][:3] if backend else []
-        if evidence.is_remote and evidence.transport == "TCP":
-            for port in sorted({*known, 80, 443} - {request.port}):
-                yield Variation.OTHER_PORT, Request(request.address, port)
-    elif request.scheme in TWINS and failure.status in (0, 400) and not failure.reply and failure.protocol != "redis":
-        yield Variation.OTHER_SCHEME, replace(request, scheme=TWINS[request.scheme])
-        yield from [(Variation.PROXY_PROTOCOL, replace(request, proxy_protocol=True))] * 2
-        if failure.stage == "tls":
-            yield from [(Variation.NO_SERVER_NAME, replace(request, host=""))] * 2

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from meshkit.protocols.headers import find_value
+from meshkit.protocols.urls import OVER_HTTP
 from meshkit.trace.plain.collect import negotiation
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.negotiation import Certainty
 from meshkit.trace.plain.collect.schemes import choose_scheme
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.pod.messages import CLOSED, FOREIGN, NOT_HTTP, Attempt, Request
+from meshkit.trace.plain.request_headers import WEBSOCKET
 
 
 def create_request(evidence: PlainEvidence, address: str) -> Request:
@@ -17,6 +20,7 @@ def create_request(evidence: PlainEvidence, address: str) -> Request:
     target = evidence.target
     backend = evidence.first.backend
     is_cluster_dns = evidence.scheme == "dns" and target.path == "/" and backend and backend.name == "kube-dns"
+    upgrade = [each for each in WEBSOCKET if target.is_websocket and not find_value(evidence.headers, each[0])]
     return Request(
         address,
         target.port,
@@ -28,6 +32,7 @@ def create_request(evidence: PlainEvidence, address: str) -> Request:
         user=target.user,
         database=target.database,
         tls_mode=target.tls_mode,
+        headers=(*upgrade, *evidence.headers),
     )
 
 
@@ -49,6 +54,8 @@ def send_first(evidence: PlainEvidence, agent: Agent) -> None:
         listen_s = negotiation.LONG_LISTEN_S if attempt.protocol else 0.0
         attempt = agent.send(replace(request, listen_s=listen_s))
     evidence.scheme = request.scheme
+    if evidence.headers and evidence.protocol not in OVER_HTTP:
+        evidence.unavailable["--header"] = "the trace sent no HTTP request; to send one, trace an http:// URL"
     evidence.request = request
     evidence.attempts.append(attempt)
 

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from meshkit.errors import MeshkitError
 from meshkit.model.federation import is_address
 from meshkit.trace.plain.arguments import Target
-from meshkit.trace.plain.collect import experiments, first_request, schemes, source
+from meshkit.trace.plain.collect import experiments, first_request, idle, schemes, source
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.destination import Survey
 from meshkit.trace.plain.collect.objects import Objects
@@ -50,6 +50,7 @@ def try_proxy(evidence: PlainEvidence, home: Objects, agent: Agent) -> bool:
     evidence.request = request
     evidence.unavailable["the path behind the proxy"] = f"proxy {evidence.proxy} resolves the name and connects"
     experiments.repeat(evidence, agent, request)
+    idle.measure(evidence, agent, request)
     return True
 
 

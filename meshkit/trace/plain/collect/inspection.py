@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
@@ -14,13 +13,15 @@ from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import get_name
 from meshkit.protocols.urls import SCHEMES
-from meshkit.redaction.messages import redact
 from meshkit.runtime.threads import Pool
 from meshkit.trace import sockets
 from meshkit.trace.plain.collect import access, containers, negotiation
+from meshkit.trace.plain.collect.agent import hide_secrets
 from meshkit.trace.plain.collect.first_request import create_request
+from meshkit.trace.plain.collect.pod_files import read_output
 from meshkit.trace.plain.collect.source import is_windows
-from meshkit.trace.plain.evidence import Inside, PlainEvidence
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Inside
 from meshkit.trace.plain.path import Endpoint
 from meshkit.trace.plain.pod import exchange
 from meshkit.trace.plain.pod.messages import CLOSED, RESET, TIMEOUT
@@ -28,8 +29,6 @@ from meshkit.trace.plain.sidecars import get_application
 
 MAX_PODS = 6
 REQUESTS = 5
-MAX_BYTES = 8 << 20
-READ_S = 10.0
 RESPONSE_S = 2.0
 LOOPBACK = "127.0.0.1"
 
@@ -93,7 +92,7 @@ class Inspector:
     def _forward(self, endpoint: Endpoint, pod: Manifest) -> None:
         evidence = self.evidence
         failure = evidence.failure
-        is_unclear = evidence.odd_statuses or evidence.tested == "proxy"
+        is_unclear = evidence.odd_statuses or evidence.needs_own_answer
         has_bad_response = failure.stage in ("response", "body") if failure else is_unclear
         if not has_bad_response or not evidence.protocol or evidence.risk or not evidence.backend:
             return
@@ -132,7 +131,7 @@ class Inspector:
             else:
                 inside.error = ""
             return
-        inside.answer = replace(attempt, reply=redact(attempt.reply))
+        inside.answer = hide_secrets(attempt, request)
         inside.scheme = request.scheme
         prefix = evidence.route.prefix if evidence.route else ""
         if prefix and attempt.status == HTTPStatus.NOT_FOUND and request.path.startswith(prefix):
@@ -157,16 +156,6 @@ class Inspector:
         return None
 
     def _read_sockets(self, kube: Kube, pod: Manifest) -> sockets.Sockets | None:
-        name = get_name(pod)
-        data = bytearray()
-        container = self._containers.get(name) or get_application(pod)["name"]
-        try:
-            with kube.exec(name, pod["metadata"]["namespace"], container, ("cat", *sockets.FILES)) as execution:
-                for chunk in execution.chunks(time.monotonic() + READ_S):
-                    data += chunk
-                    if len(data) > MAX_BYTES:
-                        return None
-        except MeshkitError as error:
-            if sockets.FILES[-1] not in error.detail:  # kernels without IPv6 lack the last file
-                return None
-        return sockets.parse_sockets(data.decode(errors="replace"), self.evidence.transport)
+        container = self._containers.get(get_name(pod)) or get_application(pod)["name"]
+        tables = read_output(kube, pod, container, ("cat", *sockets.FILES))
+        return sockets.parse_sockets(tables, self.evidence.transport)

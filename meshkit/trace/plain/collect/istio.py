@@ -10,6 +10,7 @@ from meshkit.trace.plain.collect.objects import Objects
 
 ROOT = "istio-system"
 AUTHENTICATIONS = "peerauthentications.v1beta1.security.istio.io"
+AUTHORIZATIONS = "authorizationpolicies.v1beta1.security.istio.io"
 SIDECARS, ENTRIES = (f"{kind}.v1beta1.networking.istio.io" for kind in ("sidecars", "serviceentries"))
 
 
@@ -22,6 +23,15 @@ def find_strict_mtls(objects: Objects, pod: Manifest, port: int) -> str:
                     f"PeerAuthentication {each['metadata']['namespace']}/{get_name(each)}" if mode == "STRICT" else ""
                 )
     return ""
+
+
+def list_authorizations(objects: Objects, pod: Manifest) -> list[str]:
+    """Describe the AuthorizationPolicies that select a pod."""
+    return [
+        f"AuthorizationPolicy {each['metadata']['namespace']}/{get_name(each)} selects the pod "
+        f"with the action {get_value(each, 'spec.action') or 'ALLOW'}"
+        for each in _list_applied(objects, AUTHORIZATIONS, pod, "spec.selector.matchLabels")
+    ]
 
 
 def find_registry_only(objects: Objects, pod: Manifest, host: str) -> str:

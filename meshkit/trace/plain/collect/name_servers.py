@@ -5,16 +5,17 @@ from __future__ import annotations
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.dns_path import read_dns_path
 from meshkit.trace.plain.collect.objects import Objects
-from meshkit.trace.plain.evidence import MIN_SAMPLES, NameServer, PlainEvidence
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import MIN_SAMPLES, NameServer
 from meshkit.trace.plain.pod.messages import Question
 
 MAX_PODS = 12
 
 
 def compare(evidence: PlainEvidence, home: Objects, agent: Agent) -> None:
-    """Add the servers' results to the evidence, if a lookup failed or needed a retry."""
+    """Add the servers' results to the evidence, if a lookup failed, needed a retry or was slow."""
     lookups = evidence.lookups
-    if not any(each.error or each.silent for each in lookups):
+    if not lookups or not evidence.has_impaired_lookups:
         return
     good = next((each for each in lookups if each.addresses), None)
     name = f"{good.names[-1]}." if good else evidence.target.host

@@ -20,7 +20,7 @@ LONG_LISTEN_S = 0.8
 """The same if nothing names the protocol. MySQL looks up the client's name before it greets."""
 
 GUESS_S = 1.5
-TWINS = {"http": "https", "h2c": "h2", "grpc": "grpcs", "redis": "rediss"}
+TWINS = {"http": "https", "h2c": "h2", "grpc": "grpcs", "redis": "rediss", "mongodb": "mongodbs"}
 TWINS |= {secure: plain for plain, secure in TWINS.items()}
 """Each scheme with the one that has TLS switched on or off."""
 

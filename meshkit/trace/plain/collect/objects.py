@@ -92,3 +92,8 @@ class Objects:
                 self._is_unreachable = isinstance(error, UnreachableError)
                 self._unavailable[what] = "permission denied" if isinstance(error, ForbiddenError) else error.text
         return self._known.get(key)
+
+
+def get_cluster(clusters: Sequence[Objects], context: str) -> Objects:
+    """Return a cluster by its context."""
+    return next(each for each in clusters if each.context == context)

@@ -14,13 +14,17 @@ from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import Manifest, get_labels, get_name, get_value, has_condition
 from meshkit.model.federation import is_address
 from meshkit.trace.plain.causes.endpoints import find_failing
+from meshkit.trace.plain.causes.nodes import find_crossing
 from meshkit.trace.plain.collect import access, containers
-from meshkit.trace.plain.collect.agent import start_agent
+from meshkit.trace.plain.collect.agent import Agent, start_agent
+from meshkit.trace.plain.collect.experiments import MAX_ENDPOINTS
 from meshkit.trace.plain.collect.objects import Objects
-from meshkit.trace.plain.evidence import MIN_SAMPLES, Origin, PlainEvidence
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import MIN_SAMPLES, Origin, Variation
+from meshkit.trace.plain.path import Endpoint
 from meshkit.trace.plain.pod.messages import Attempt, Lookup, Question, Request
 
-UNSPECIFIC = frozenset({"no_route", "port_filtered", "service_not_forwarded", "endpoint_failing"})
+UNSPECIFIC = frozenset({"no_route", "port_filtered", "service_not_forwarded", "endpoint_failing", "handshakes_lost"})
 """Causes that don't show whether other sources are affected too."""
 
 TIMEOUT_S = 1.5
@@ -29,15 +33,18 @@ TIMEOUT_S = 1.5
 NODE_FIELDS = ("metadata.name", "metadata.labels", "spec.taints", "spec.unschedulable", "status.conditions")
 ZONE = "topology.kubernetes.io/zone"
 OTHER_SOURCES = "other sources"
+UNUSED_PORT = 64_999
+"""A port above those that Linux and Kubernetes assign. Security groups for nodes usually allow high ports."""
 
 
 class Comparison(NamedTuple):
-    """A task for a stand-in of ``pod`` in a context."""
+    """A task for a stand-in of ``pod`` in a context. With ``endpoints``, the request goes to each of them."""
 
     origin: Origin
     context: str
     pod: Manifest
     task: Request | Question
+    endpoints: Sequence[Endpoint] = ()
 
 
 def compare(
@@ -45,7 +52,7 @@ def compare(
 ) -> None:
     """Add the results from other sources to the evidence, after asking the user."""
     planned = []
-    for each in _plan(evidence, clusters):
+    for each in (*_plan(evidence, clusters), *_plan_crossing(evidence), *_plan_endpoints(evidence)):
         if obstacle := access.find_obstacle(session.kube[each.context], each.pod, "stand-in", evidence.options):
             evidence.unavailable[f"requests from {each.origin.text}"] = obstacle
         else:
@@ -61,17 +68,35 @@ def compare(
         return
     session.observe(Progress(containers.TASK, f"comparing with {OTHER_SOURCES}", evidence.context))
     results, errors = call_all({each.origin: partial(_run, session, evidence, each) for each in planned})
-    evidence.origins = {each.origin: results[each.origin] for each in planned if each.origin in results}
+    for each in planned:
+        if (found := results.get(each.origin)) and each.endpoints:
+            evidence.nearby = {one: found[place :: len(each.endpoints)] for place, one in enumerate(each.endpoints)}
+        elif found:
+            evidence.origins[each.origin] = found
     evidence.unavailable |= {f"requests from {origin.text}": error.text for origin, error in errors.items()}
+
+
+def try_unused_port(evidence: PlainEvidence, agent: Agent) -> None:
+    """Find out whether any packets reach a pod on another node. A refused connection shows that they do."""
+    if (
+        (crossing := find_crossing(evidence))
+        and crossing.node == evidence.pod["spec"]["nodeName"]
+        and not evidence.mesh
+    ):
+        request = Request(crossing.endpoint.address, UNUSED_PORT, connect_timeout_s=TIMEOUT_S)
+        evidence.variations[Variation.UNUSED_PORT] = [agent.send(request)]
 
 
 def _run(session: AnySession, evidence: PlainEvidence, comparison: Comparison) -> list[Attempt | Lookup]:
     kube = session.kube[comparison.context]
+    tasks = [comparison.task]
+    if comparison.endpoints and isinstance(comparison.task, Request):
+        tasks = [replace(comparison.task, address=each.address, port=each.port) for each in comparison.endpoints]
     with (
         containers.start_stand_in(session, kube, comparison.pod, evidence.options.image, 0) as container,
         start_agent(kube, container) as agent,
     ):
-        return agent.run([comparison.task] * (1 if evidence.risk else MIN_SAMPLES))
+        return agent.run(tasks * (1 if evidence.risk else MIN_SAMPLES))
 
 
 def _plan(evidence: PlainEvidence, clusters: Sequence[Objects]) -> Iterator[Comparison]:
@@ -81,15 +106,46 @@ def _plan(evidence: PlainEvidence, clusters: Sequence[Objects]) -> Iterator[Comp
     node = pod["spec"]["nodeName"]
     if evidence.via == "ephemeral" and not pod["spec"].get("hostNetwork"):
         yield Comparison(Origin("pod", f"another pod on node {node}"), evidence.context, pod, task)
-    if other := _choose_node(clusters[0], pod):
-        moved = {**pod, "spec": {**pod["spec"], "nodeName": other}}
-        yield Comparison(Origin("node", f"a pod on node {other}"), evidence.context, moved, task)
+    crossing = find_crossing(evidence)
+    if other := _choose_node(clusters[0], pod, avoided=crossing.endpoint.node if crossing else ""):
+        yield Comparison(Origin("node", f"a pod on node {other}"), evidence.context, _move(pod, other), task)
     backend = evidence.first.backend
     if backend and backend.pods and evidence.is_remote and isinstance(task, Request):
         if is_address(address := backend.spec.get("clusterIP", "")) and not evidence.direct:
             task = replace(task, address=address, port=backend.port)
         origin = Origin("cluster", f"a pod in {backend.context}/{backend.namespace}")
         yield Comparison(origin, backend.context, _create_neighbor(backend.pods[0]), task)
+
+
+def _plan_crossing(evidence: PlainEvidence) -> Iterator[Comparison]:
+    """Connect to a pod from its own node, and from the node of the ingress controller in front of it."""
+    if not (crossing := find_crossing(evidence)):
+        return
+    node, endpoint = crossing
+    task = Request(endpoint.address, endpoint.port, connect_timeout_s=TIMEOUT_S)
+    origin = Origin("destination node", f"a pod on the destination's node {endpoint.node}")
+    yield Comparison(origin, evidence.context, _move(evidence.pod, endpoint.node), task)
+    if evidence.leg is not evidence.first:
+        origin = Origin("proxy node", f"a pod on the ingress controller's node {node}")
+        yield Comparison(origin, evidence.context, _move(evidence.pod, node), task)
+
+
+def _plan_endpoints(evidence: PlainEvidence) -> Iterator[Comparison]:
+    """Test each endpoint from its own namespace, if some requests fail and the source can't choose the endpoint."""
+    backend = evidence.backend
+    if not backend or not backend.pods or not evidence.request or not (evidence.works and evidence.failures):
+        return
+    if len(backend.ready) > 1 and backend.ready[0] not in evidence.direct and not find_failing(evidence):
+        scheme = evidence.scheme if evidence.leg is evidence.first else "tcp"
+        task = replace(evidence.request, scheme=scheme, connect_timeout_s=TIMEOUT_S, max_bytes=0)
+        origin = Origin("cluster", f"a pod in {backend.context}/{backend.namespace}")
+        yield Comparison(
+            origin, backend.context, _create_neighbor(backend.pods[0]), task, backend.ready[:MAX_ENDPOINTS]
+        )
+
+
+def _move(pod: Manifest, node: str) -> Manifest:
+    return {**pod, "spec": {**pod["spec"], "nodeName": node}}
 
 
 def _find_task(evidence: PlainEvidence) -> Request | Question | None:
@@ -111,10 +167,11 @@ def _find_task(evidence: PlainEvidence) -> Request | Question | None:
     return replace(request, connect_timeout_s=TIMEOUT_S, timeout_s=min(request.timeout_s, TIMEOUT_S), max_bytes=0)
 
 
-def _choose_node(home: Objects, pod: Manifest) -> str:
+def _choose_node(home: Objects, pod: Manifest, avoided: str) -> str:
     """Return another ready node without taints on which the pod could run. Prefer the pod's own zone."""
     nodes = {get_name(each): each for each in home.list("Node", only=NODE_FIELDS) or ()}
     own = get_labels(nodes.pop(pod["spec"]["nodeName"], {"metadata": {}}))
+    nodes.pop(avoided, None)
     wanted = {"kubernetes.io/os": "linux", **pod["spec"].get("nodeSelector", {})}
     usable = [
         node

@@ -7,10 +7,15 @@ from dataclasses import replace
 from urllib.parse import urljoin
 
 from meshkit.errors import UsageError
+from meshkit.model.federation import is_address
 from meshkit.trace.plain.arguments import Target, parse_target
+from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.pod.messages import NXDOMAIN, Question
+from meshkit.trace.plain.request_headers import apply_host, hide_values
 
 MAX_REDIRECTS = 10
+OWN_HOSTS = ("localhost", "127.0.0.1", "::1", "0.0.0.0")  # noqa: S104 - an address in another program's redirect
 
 
 def follow(evidence: PlainEvidence, begin: Callable[[Target], PlainEvidence]) -> PlainEvidence:
@@ -27,7 +32,7 @@ def follow(evidence: PlainEvidence, begin: Callable[[Target], PlainEvidence]) ->
             why = "the trace follows redirects only within the same host and Service, and sends no cookies"
             evidence.unavailable["the target of the redirect"] = why
             break
-        following.redirects = [*evidence.redirects, str(replace(evidence.target, scheme=evidence.scheme))]
+        following.redirects = [*evidence.redirects, evidence.shown_target]
         evidence = following
         chain.append(evidence)
     return evidence
@@ -39,16 +44,39 @@ def _leaves_service(before: PlainEvidence, after: PlainEvidence) -> bool:
     return len(set(map(str, backends))) > 1
 
 
-def _find_target(evidence: PlainEvidence) -> Target | None:
-    """Return the target of a redirect on the same host. Change the port only for a URL or a route."""
+def check_other_host(evidence: PlainEvidence, agent: Agent) -> None:
+    """Record a redirect to a host that clients can't use. Only resolve its name, and send nothing to it."""
+    found = _parse_location(evidence) if evidence.attempts and evidence.attempts[-1].location else None
+    if not found or found.host in (evidence.target.host, apply_host(evidence.target, evidence.headers).host):
+        return
+    host = hide_values(found.host, evidence.options.headers)
+    if found.host in OWN_HOSTS and not evidence.is_loopback:
+        evidence.dead_redirect = f"{host}, which is the client itself"
+    elif evidence.route and found.host.endswith((".svc", ".cluster.local")):
+        evidence.dead_redirect = f"{host}, which exists only inside the cluster"
+    elif not is_address(found.host) and agent.resolve(Question(found.host, tries=1)).error == NXDOMAIN:
+        evidence.dead_redirect = f"{host}, which doesn't exist for the source pod"
+
+
+def _parse_location(evidence: PlainEvidence) -> Target | None:
     target = evidence.target
     try:
         url = urljoin(f"{evidence.scheme}://{target.authority}{target.path}", evidence.attempts[-1].location)
         found = parse_target(url.partition("#")[0])
     except (UsageError, ValueError):
         return None
-    if found.host.rstrip(".") != target.host.rstrip(".") or found.scheme not in ("http", "https"):
+    return found if found.scheme in ("http", "https") else None
+
+
+def _find_target(evidence: PlainEvidence) -> Target | None:
+    """Return the target of a redirect on the same host. Change the port only for a URL or a route."""
+    target = evidence.target
+    if not (found := _parse_location(evidence)):
         return None
-    if (found.scheme, found.port) == (evidence.scheme, target.port):
+    is_same_host = found.host.rstrip(".") == target.host.rstrip(".")
+    is_named = found.host == apply_host(target, evidence.headers).host
+    if (is_same_host or is_named) and (found.scheme, found.port) == (evidence.scheme, target.port):
         return replace(target, path=found.path)
-    return replace(found, host=target.host) if target.scheme or evidence.route else None
+    if is_same_host and (target.scheme or evidence.route):
+        return replace(found, host=target.host, is_websocket=target.is_websocket)
+    return None

@@ -5,9 +5,11 @@ from __future__ import annotations
 import difflib
 from collections.abc import Iterator
 from dataclasses import replace
+from urllib.parse import parse_qsl
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.kubernetes import get_name, get_value
+from meshkit.protocols.headers import Fields, find_value
 from meshkit.protocols.urls import HEALTH_CHECK, SCHEMES
 from meshkit.trace.plain.arguments import DEFAULT_PORTS, Target
 from meshkit.trace.plain.collect.backends import Matches, get_public_addresses, read_backend
@@ -16,20 +18,20 @@ from meshkit.trace.plain.path import Route
 
 GATEWAYS, HTTP_ROUTES = (f"{kind}.v1.gateway.networking.k8s.io" for kind in ("gateways", "httproutes"))
 CLASSES = "ingressclasses.v1.networking.k8s.io"
-PROTOCOLS = ("http", "http2", "grpc")
 PATTERN_CHARACTERS = frozenset("*([$^|")
-Choice = tuple[tuple[int, int], Manifest, Manifest]
-"""How closely a rule matches the host and the path, its object, and the rule."""
+Choice = tuple[tuple[int, ...], Manifest, Manifest]
+"""How closely a rule matches the host, the path, the headers and the query, its object, and the rule."""
 
 
-def find_route(objects: Objects, target: Target, matches: Matches) -> Route | None:
+def find_route(objects: Objects, target: Target, matches: Matches, headers: Fields = ()) -> Route | None:
     """Return the route for a request to the address of a Gateway or an Ingress."""
     path = HEALTH_CHECK if target.scheme.startswith("grpc") and target.path == "/" else target.path.partition("?")[0]
+    query = dict(parse_qsl(target.path.partition("?")[2]))
     target = replace(target, host=target.host.rstrip("."), path=path)
     for gateway in objects.list_custom(GATEWAYS) or ():
         ports = [e.get("port") for e in gateway["spec"].get("listeners", ()) if e.get("protocol") in ("HTTP", "HTTPS")]
         if target.port in ports and matches(get_public_addresses(gateway)):
-            return _follow_gateway(objects, gateway, target)
+            return _follow_gateway(objects, gateway, target, headers, query)
     ingresses = objects.search("Ingress")
     named = [each for each in ingresses if any(_rank_host(r.get("host"), target) > 0 for r in _get_rules(each))]
     possible = ingresses if target.port in DEFAULT_PORTS.values() else named
@@ -148,15 +150,16 @@ def _list_paths(ingress: Manifest, target: Target) -> Iterator[Choice]:
         yield (0, 0), ingress, {"backend": default}
 
 
-def _follow_gateway(objects: Objects, gateway: Manifest, target: Target) -> Route:
+def _follow_gateway(
+    objects: Objects, gateway: Manifest, target: Target, headers: Fields, query: dict[str, str]
+) -> Route:
     own = Route(objects.context, "Gateway", gateway, "has the address")
     if rejection := _find_rejection(gateway["status"]):
         return replace(own, problem="rejected", text=rejection)
     routes = objects.list_custom(HTTP_ROUTES)
     attached = [r for r in routes or () if any(_is_parent(gateway, r, ref) for ref in r["spec"].get("parentRefs", ()))]
-    choices = [choice for each in attached for choice in _list_matches(each, target)]
-    kinds = {get_value(match, "path.type") for _, _, rule in choices for match in rule.get("matches") or ()}
-    if routes is None or "RegularExpression" in kinds:
+    choices = [choice for each in attached for choice in _list_matches(each, target, headers, query)]
+    if routes is None or any(_has_pattern(match) for _, _, rule in choices for match in rule.get("matches") or ()):
         return own
     if not (choice := _choose(choices)):
         return replace(own, problem="unmatched", text=f"has no HTTPRoute for {target.host}{target.path}")
@@ -177,13 +180,26 @@ def _is_parent(gateway: Manifest, route: Manifest, ref: Manifest) -> bool:
     return named == (gateway["metadata"]["namespace"], get_name(gateway))
 
 
-def _list_matches(route: Manifest, target: Target) -> Iterator[Choice]:
+def _list_matches(route: Manifest, target: Target, headers: Fields, query: dict[str, str]) -> Iterator[Choice]:
     host_rank = max(_rank_host(each, target) for each in route["spec"].get("hostnames") or [""])
     for rule in _get_rules(route):
         for match in rule.get("matches") or [{}]:
-            if not match.get("headers") and not match.get("queryParams") and match.get("method", "GET") == "GET":
+            by_header = [_may_match(each, find_value(headers, each["name"])) for each in match.get("headers") or ()]
+            by_query = [_may_match(each, query.get(each["name"], "")) for each in match.get("queryParams") or ()]
+            if all(by_header) and all(by_query) and match.get("method", "GET") == "GET":
                 path = match.get("path") or {}
-                yield (host_rank, _rank_path(path.get("type", ""), path.get("value", "/"), target)), route, rule
+                path_rank = _rank_path(path.get("type", ""), path.get("value", "/"), target)
+                yield (host_rank, path_rank, "method" in match, len(by_header), len(by_query)), route, rule
+
+
+def _may_match(condition: Manifest, value: str) -> bool:
+    return bool(value) and (condition.get("type") == "RegularExpression" or value == condition["value"])
+
+
+def _has_pattern(match: Manifest) -> bool:
+    """Return whether a match has a regular expression, whose syntax depends on the controller."""
+    conditions = (match.get("path") or {}, *(match.get("headers") or ()), *(match.get("queryParams") or ()))
+    return any(each.get("type") == "RegularExpression" for each in conditions)
 
 
 def _find_rejection(status: Manifest) -> str:

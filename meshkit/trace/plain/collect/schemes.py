@@ -36,7 +36,7 @@ def choose_scheme(evidence: PlainEvidence, *, by_pod_port: bool = True) -> str:
     found += [scheme for each in endpoints if each.pod for scheme in _list_in_pod(each.pod, each.port)]
     for number in (target.port, *(each.port for each in endpoints if by_pod_port)):
         found += [scheme for scheme, _, ports in HINTS if number in ports]
-    default = "http" if target.path != "/" else ""
+    default = "http" if target.path != "/" or evidence.headers else ""
     return next((scheme for scheme in found if scheme), default)
 
 

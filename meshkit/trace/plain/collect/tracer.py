@@ -2,23 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 
 from meshkit.backends.base.kube import Kube, Manifest
 from meshkit.errors import MeshkitError
-from meshkit.events import Note, Progress
+from meshkit.events import Progress
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import get_name
+from meshkit.trace.plain import request_headers
 from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, encode_path
-from meshkit.trace.plain.causes.pod_states import describe_exit
 from meshkit.trace.plain.collect import (
     backends,
     changes,
     experiments,
     first_request,
+    follow_ups,
+    forwarders,
+    history,
     http_proxy,
+    keepalive,
+    members,
     name_servers,
     origins,
     proxy_log,
@@ -26,25 +32,22 @@ from meshkit.trace.plain.collect import (
     schemes,
     service_chain,
     source,
+    throttling,
     workloads,
 )
 from meshkit.trace.plain.collect.access import Access, open_access
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.containers import TASK
 from meshkit.trace.plain.collect.destination import Survey
+from meshkit.trace.plain.collect.endpoint_changes import find_ended
 from meshkit.trace.plain.collect.inspection import Inspector
-from meshkit.trace.plain.collect.objects import Objects
+from meshkit.trace.plain.collect.objects import Objects, get_cluster
+from meshkit.trace.plain.collect.watch import Watch
 from meshkit.trace.plain.diagnosis import diagnose
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Backend, Leg
-from meshkit.trace.plain.pod.messages import REFUSED, Attempt, Lookup, Question, Request
+from meshkit.trace.plain.pod.messages import REFUSED, Attempt, Lookup
 from meshkit.trace.result import Diagnosis
-
-WATCH_PAUSE_S = 0.2
-CAREFUL_PAUSE_S = 10.0
-"""The pause for servers that count connections. The penalty of OpenSSH for one connection lasts a second."""
-
-REFRESH_S = 60.0
 
 # The kubelet lists containers once a second, so the status of a pod shows an exit after a delay.
 EXIT_POLLS = 6
@@ -64,6 +67,8 @@ class Tracer:
 
     def run(self) -> Diagnosis:
         """Check the arguments against the clusters, enter the source's network, and diagnose the path."""
+        if isinstance(self.destination, Target):
+            request_headers.check_scheme(self.destination, self.options.headers)
         clock = self.session.clock
         kube = self.session.kube[self.source.cluster]
         began = clock.monotonic()
@@ -72,7 +77,7 @@ class Tracer:
         with open_access(self.session, kube, pod, self.options, self.confirm) as access, explain_loss(kube, pod):
             evidence = self._collect(pod, access)
             if self.options.watch_s and access.agent:
-                evidence = self._watch(evidence, access, access.agent)
+                evidence = Watch(self.session, access.agent, evidence).run(partial(self._collect, pod, access))
         self.session.observe(Progress(TASK, "", kube.context))
         return replace(diagnose(evidence), took_s=clock.monotonic() - began)
 
@@ -86,43 +91,60 @@ class Tracer:
         backend, target = backends.read_named(objects, name, is_local=objects is clusters[0])
         return backend, replace(target, path=encode_path(self.options.path))
 
-    def _collect(self, pod: Manifest, access: Access, seen: Attempt | Lookup | None = None) -> PlainEvidence:
-        """Collect all evidence. ``seen`` is a failure that may not happen again."""
+    def _collect(
+        self, pod: Manifest, access: Access, earlier: PlainEvidence | None = None, seen: Sequence[Attempt | Lookup] = ()
+    ) -> PlainEvidence:
+        """Collect all evidence. A watch passes its last evidence, and failures that may not happen again."""
         unavailable = dict(access.untested)
         agent = access.agent
         clusters = self._open_clusters(unavailable)
         named, target = self._find_target(clusters)
+        self.session.observe(Progress(TASK, f"testing the path to {self.destination}", self.source.cluster))
+        replica_set = None
+        if target.mongo and agent:
+            replica_set = members.discover(agent, target, target.mongo, self.options.timeout_s)
+            if seen and earlier and earlier.replica_set:
+                replica_set.traced = earlier.replica_set.traced
+            target = members.choose_target(target, replica_set)
 
         def create(wanted: Target) -> PlainEvidence:
-            created = PlainEvidence(
-                title=self.title,
-                context=self.source.cluster,
-                pod=pod,
-                target=wanted,
-                options=self.options,
-                via=access.via,
-            )
+            created = PlainEvidence(self.title, self.source.cluster, pod, wanted, options=self.options, via=access.via)
             created.start_s = access.start_s
             created.unavailable = unavailable
             created.first = Leg(named if wanted.port == target.port else None)
+            created.replica_set = replica_set
+            created.headers = request_headers.choose_for(wanted, target, self.options.headers)
+            if earlier:
+                _carry_over(earlier, seen, created)
             return created
 
         evidence = create(target)
-        evidence.attempts += [seen] if isinstance(seen, Attempt) else []
-        evidence.lookups += [seen] if isinstance(seen, Lookup) else []
-        self.session.observe(Progress(TASK, f"testing the path to {self.destination}", evidence.context))
         if agent and target.host and http_proxy.try_proxy(evidence, clusters[0], agent):
+            history.read(evidence, clusters, self.session.clock.now())
             return evidence
         _begin(evidence, clusters, agent)
+        if agent and not evidence.proxied:
+            evidence = redirects.follow(evidence, lambda wanted: _begin(create(wanted), clusters, agent))
+            redirects.check_other_host(evidence, agent)
+        return self._examine(evidence, clusters, agent, named)
+
+    def _examine(
+        self, evidence: PlainEvidence, clusters: list[Objects], agent: Agent | None, named: Backend | None
+    ) -> PlainEvidence:
+        """Add all evidence that follows the first request. ``named`` is the Service that the user named."""
         if agent:
-            if not evidence.proxied:
-                evidence = redirects.follow(evidence, lambda wanted: _begin(create(wanted), clusters, agent))
             experiments.measure(evidence, agent, Inspector(self.session, evidence, self.confirm))
         if not evidence.reaches_destination or (named and evidence.is_remote and not named.is_external):
             Survey(evidence, clusters, agent).read_surroundings()
         if evidence.failures:
             self.read_ended(evidence)
         evidence = http_proxy.find_denied_proxy(evidence, clusters) or evidence
+        history.read(evidence, clusters, self.session.clock.now())
+        if agent:
+            forwarders.compare(evidence, clusters[0], agent)
+            throttling.measure(self.session, evidence, agent)
+            proxy_log.read_recent_errors(evidence, clusters, self.session.clock.now())
+            keepalive.compare(evidence, clusters, agent)
         self._look_around(evidence, clusters, agent)
         return evidence
 
@@ -132,80 +154,37 @@ class Tracer:
         if not found.first_broken:
             return
         evidence.workload = workloads.find_workload(clusters[0], evidence.pod)
+        if (backend := evidence.backend) and backend.pods:
+            pod = (evidence.throttling.endpoint.pod if evidence.throttling else None) or backend.pods[0]
+            evidence.server_workload = workloads.find_workload(get_cluster(clusters, backend.context), pod)
         is_explained = found.cause and found.cause.severity == "error"
         if agent and not is_explained:
             name_servers.compare(evidence, clusters[0], agent)
             if not found.cause or found.cause.code in origins.UNSPECIFIC:
+                origins.try_unused_port(evidence, agent)
                 origins.compare(self.session, evidence, clusters, self.confirm)
-        proxy_log.read(evidence, clusters)
-        evidence.changes = changes.list_changes(evidence, clusters, self.session.clock.now())
+        if evidence.failures or not evidence.log_lines:
+            proxy_log.read(evidence, clusters)
+        follow_ups.read(evidence, clusters, diagnose(evidence))
+        evidence.changes = [*changes.list_changes(evidence, clusters, self.session.clock.now()), *evidence.changes]
 
     def read_ended(self, evidence: PlainEvidence) -> None:
         """Add the pods and applications that ended. If an open port has closed, wait for the kubelet's report."""
         attempts = evidence.attempts
         has_closed = attempts[-1].error == REFUSED and any(each.stage != "connect" for each in attempts)
-        evidence.departed, evidence.exited = self._find_ended(evidence.backend)
+        evidence.departed, evidence.exited = find_ended(self.session, evidence.backend)
         for _ in range(EXIT_POLLS if has_closed and evidence.inside else 0):
             if evidence.departed or evidence.exited:
                 return
             self.session.clock.sleep(EXIT_PAUSE_S)
-            evidence.departed, evidence.exited = self._find_ended(evidence.backend)
+            evidence.departed, evidence.exited = find_ended(self.session, evidence.backend)
 
-    def _find_ended(self, backend: Backend | None) -> tuple[list[str], dict[str, str]]:
-        """Return the pods of an earlier snapshot that are now terminating or gone, and the exits in the others."""
-        if not backend or not backend.spec.get("selector"):
-            return [], {}
-        objects = Objects(self.session.kube[backend.context], backend.namespace, {})
-        if (pods := objects.list_pods(backend.namespace, backend.spec["selector"])) is None:
-            return [], {}
-        staying = {pod["metadata"]["uid"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
-        departed = []
-        exited = {}
-        for before, port in [(each.pod, each.port) for each in backend.ready if each.pod]:
-            if not (after := staying.get(before["metadata"]["uid"])):
-                departed.append(get_name(before))
-            elif how := describe_exit(before, after, port):
-                exited[get_name(before)] = how
-        return departed, exited
 
-    def _watch(self, evidence: PlainEvidence, access: Access, agent: Agent) -> PlainEvidence:
-        clock = self.session.clock
-        is_first = True
-        end = clock.monotonic() + self.options.watch_s
-        while evidence.request and not evidence.failures and diagnose(evidence).verdict in ("healthy", "degraded"):
-            if is_first:
-                self.session.observe(Note("the path works; repeating the request until it fails (Ctrl-C stops)"))
-            if is_first and evidence.risk:
-                self.session.observe(Note(f"warning: connecting every {CAREFUL_PAUSE_S:g} s, although {evidence.risk}"))
-            seen = self._await_failure(evidence, agent, evidence.request, min(end, clock.monotonic() + REFRESH_S))
-            if not seen and clock.monotonic() >= end:
-                break
-            earlier = evidence.backend
-            departed = self._find_ended(earlier)[0] if seen else []
-            if seen:
-                self.session.observe(Note(f"the path failed at {clock.now():%H:%M:%S} UTC"))
-            evidence = self._collect(evidence.pod, access, seen)
-            is_first = False
-            if seen:
-                evidence.departed = departed or evidence.departed
-                evidence.exited = evidence.exited or self._find_ended(earlier)[1]
-                break
-        return evidence
-
-    def _await_failure(
-        self, evidence: PlainEvidence, agent: Agent, request: Request, end: float
-    ) -> Attempt | Lookup | None:
-        request = replace(request, max_bytes=experiments.REPEAT_BYTES)
-        clock = self.session.clock
-        while (left_s := end - clock.monotonic()) > 0:
-            clock.sleep(min(CAREFUL_PAUSE_S if evidence.risk else WATCH_PAUSE_S, left_s))
-            if evidence.lookups and not request.is_proxied:
-                if (lookup := agent.resolve(Question(evidence.target.host))).error:
-                    return lookup
-                request = replace(request, address=lookup.addresses[0])
-            if not (attempt := agent.send(request)).ok:
-                return attempt
-        return None
+def _carry_over(earlier: PlainEvidence, seen: Sequence[Attempt | Lookup], evidence: PlainEvidence) -> None:
+    """Add a watch's results to new evidence."""
+    evidence.watch = earlier.watch
+    evidence.attempts += [each for each in seen if isinstance(each, Attempt)]
+    evidence.lookups += [each for each in seen if isinstance(each, Lookup)]
 
 
 def _begin(evidence: PlainEvidence, clusters: list[Objects], agent: Agent | None) -> PlainEvidence:

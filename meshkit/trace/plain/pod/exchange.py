@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import socket
-import ssl
 import struct
 import time
 from contextlib import ExitStack, suppress
@@ -13,10 +12,11 @@ from http import HTTPStatus
 
 from meshkit.protocols import blocking, catalog
 from meshkit.protocols.steps import Answer, Hello, Inbox, decode
-from meshkit.protocols.urls import OVER_UDP, SCHEMES
-from meshkit.trace.plain.pod import http1, messages
+from meshkit.protocols.urls import OVER_HTTP2, OVER_UDP, SCHEMES
+from meshkit.trace.plain.pod import handshake, http1, idle, messages
 from meshkit.trace.plain.pod.connections import create_socket, describe
 from meshkit.trace.plain.pod.messages import CLIENT, Attempt, Request
+from meshkit.trace.plain.pod.stalls import METER
 
 QUIET_S = 0.5
 """The shortest time for which a connection without a request waits for a greeting."""
@@ -28,11 +28,6 @@ UNACKNOWLEDGED = 24
 RETRANSMITS = 100
 TCP_INFO_BYTES = 104
 
-# The types of a record and of its message in TLS (RFC 8446, appendix B).
-HANDSHAKE = 22
-CERTIFICATE_REQUEST = 13
-
-OVER_HTTP2 = ("http2", "grpc")
 REFUSALS = {"refused": messages.REFUSAL, "doubtful": messages.DOUBTFUL_REFUSAL}
 GRPC_MARKERS = {
     messages.MESH_DENIED: r"RBAC: access denied",
@@ -43,6 +38,7 @@ GRPC_MARKERS = {
 def send(request: Request) -> Attempt:
     """Connect, listen for a greeting, complete TLS and send the request."""
     attempt = Attempt(request.address, time=time.time())
+    stalled_s = METER.read()
     kind = socket.SOCK_DGRAM if request.scheme in OVER_UDP else socket.SOCK_STREAM
     with ExitStack() as stack:
         watched = None
@@ -55,10 +51,12 @@ def send(request: Request) -> Attempt:
             else:
                 watched = stack.enter_context(connection.dup())  # TLS takes over the original socket
                 _connect(connection, request, attempt)
-                _use(connection, request, attempt, stack)
+                use = _use_after_pause if request.idle_s and SCHEMES[request.scheme].protocol != "http" else _use
+                use(connection, request, attempt, stack)
         except (OSError, EOFError) as error:
             attempt.error = describe(error)
             attempt.unacknowledged = _read_counter(watched, UNACKNOWLEDGED) if watched else 0
+    attempt.stalled_s = METER.read() - stalled_s
     return attempt
 
 
@@ -82,6 +80,18 @@ def _connect(connection: socket.socket, request: Request, attempt: Attempt) -> N
         http1.open_tunnel(connection, request, attempt)
 
 
+def _use_after_pause(connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack) -> None:
+    """Pause before the first message, because a session without a login ends after it."""
+    try:
+        idle.pause(connection, request.idle_s, attempt)
+        if request.scheme == "tcp":
+            idle.send_keepalives(connection)
+        else:
+            _use(connection, request, attempt, stack)
+    finally:
+        attempt.stage = "idle"
+
+
 def _use(connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack) -> None:
     scheme = SCHEMES[request.scheme]
     attempt.stage = "tls" if scheme.has_tls else "response"
@@ -94,7 +104,7 @@ def _use(connection: socket.socket, request: Request, attempt: Attempt, stack: E
         return
     connection.settimeout(request.timeout_s)
     if scheme.has_tls:
-        connection = _secure(connection, request=request, attempt=attempt, stack=stack)
+        connection = handshake.secure(connection, request=request, attempt=attempt, stack=stack)
     if scheme.protocol == "http":
         http1.get(connection, request, attempt)
     elif scheme.protocol:
@@ -128,42 +138,6 @@ def _is_closing(connection: socket.socket) -> bool:
     return False
 
 
-def _secure(connection: socket.socket, *, request: Request, attempt: Attempt, stack: ExitStack) -> ssl.SSLSocket:
-    scheme = SCHEMES[request.scheme]
-    context = _create_context(request)
-    if scheme.protocol in OVER_HTTP2:
-        context.set_alpn_protocols(["h2"])
-    # Python has only this private way to see a handshake's messages. Without it, the attribute has no effect.
-    context._msg_callback = partial(_note_message, attempt)  # type: ignore[attr-defined]  # noqa: SLF001
-    attempt.stage = "tls"
-    began = time.monotonic()
-    secured = stack.enter_context(context.wrap_socket(connection, server_hostname=request.host.rstrip(".") or None))
-    attempt.tls_s = time.monotonic() - began
-    if scheme.has_tls or request.tls_mode == "verify":  # PostgreSQL's clients accept any certificate by default
-        attempt.certificate = (secured.getpeercert(binary_form=True) or b"").hex()
-    attempt.stage = "response"
-    return secured
-
-
-def _note_message(attempt: Attempt, *details: object) -> None:
-    _, direction, _, content_type, message_type, _ = details
-    if (direction, content_type, message_type) == ("read", HANDSHAKE, CERTIFICATE_REQUEST):
-        attempt.asks_certificate = True
-
-
-def _create_context(request: Request) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False  # the diagnosis compares the names, so that it can show them
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    if not request.verify:
-        context.verify_mode = ssl.CERT_NONE
-    elif request.ca:
-        context.load_verify_locations(cadata=request.ca)
-    else:
-        context.load_default_certs()
-    return context
-
-
 def _converse(
     connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack, greeting: bytes = b""
 ) -> None:
@@ -178,10 +152,11 @@ def _converse(
         tls_mode=request.tls_mode,
         padding=request.padding,
         asks_role=True,
+        headers=request.headers,
     )
     exchange = catalog.start(scheme.protocol, hello, Inbox(greeting))
     timeout_s = request.connect_timeout_s if request.scheme in OVER_UDP else request.timeout_s
-    wrap = partial(_secure, request=request, attempt=attempt, stack=stack)
+    wrap = partial(handshake.secure, request=request, attempt=attempt, stack=stack)
     conversation = blocking.Conversation(connection, timeout_s, wrap)
     began = time.monotonic()
     try:
@@ -202,6 +177,8 @@ def _note_answer(attempt: Attempt, answer: Answer, first_bytes: bytes) -> None:
     attempt.is_answer = True
     attempt.status = answer.status
     attempt.reply = answer.text
+    attempt.replica_set = answer.replica_set
+    attempt.members = answer.members
     attempt.needs_login = answer.outcome == "login" or answer.status == HTTPStatus.UNAUTHORIZED
     attempt.marker = REFUSALS.get(answer.outcome, "")
     if answer.outcome == "foreign" and answer.status < HTTPStatus.INTERNAL_SERVER_ERROR:

@@ -9,8 +9,9 @@ from contextlib import suppress
 from http import HTTPStatus
 
 from meshkit.protocols import catalog
+from meshkit.protocols.headers import Fields, find_value, override
 from meshkit.protocols.http1 import Framing, Head, InvalidResponseError, ResponseParser, parse_status
-from meshkit.trace.plain.pod import messages
+from meshkit.trace.plain.pod import idle, messages
 from meshkit.trace.plain.pod.messages import CLIENT, Attempt, Request
 
 QUIET_S = 0.5
@@ -35,6 +36,8 @@ MARKERS = {
 LOGIN = rb"(?is)^\S+ (40[17]|40[03].*(authenticat|anonymous|credential|missing.{0,20}(token|key)|AccessDenied|log.?in))"
 """A request for a login. Kubernetes, S3, Vault, Jenkins and others send it with status 403."""
 
+CERTIFICATE = rb"(?is)^\S+ (49[56]|40[013].*(required SSL certificate|client.cert|certificate.{0,20}required))"
+"""The page of a server that completes the TLS handshake without a client certificate, and then refuses requests."""
 RELAYED = ("x-envoy-upstream-service-time", "x-kong-upstream-latency")
 
 HARMLESS_ERRORS: dict[Framing, tuple[type[OSError], ...]] = {
@@ -58,10 +61,10 @@ class _Response:
         self._connection = connection
         self._parser = ResponseParser()
 
-    def read_head(self) -> Head:
+    def read_head(self, *, may_switch: bool = False) -> Head:
         """Return the head, which must arrive within the socket's timeout."""
         until = time.monotonic() + (self._connection.gettimeout() or 0)
-        while (head := self._parser.read_head()) is None:
+        while (head := self._parser.read_head(may_switch=may_switch)) is None:
             if time.monotonic() > until:
                 raise TimeoutError
             self._receive()
@@ -109,9 +112,16 @@ def get(connection: socket.socket, request: Request, attempt: Attempt) -> None:
     _get_once(connection, request, attempt)
     if attempt.error or not request.idle_s:
         return
+    if attempt.status == HTTPStatus.SWITCHING_PROTOCOLS:
+        attempt.stage = "idle"
+        idle.pause(connection, request.idle_s, attempt)
+        idle.send_keepalives(connection)
+        return
     connection.settimeout(request.idle_s)
+    began = time.monotonic()
     try:
-        connection.recv(1)
+        if not connection.recv(1) and (waited_s := time.monotonic() - began) > QUIET_S:
+            attempt.idle_limit_s = waited_s
     except TimeoutError:
         attempt.stage = "idle"
         _get_once(connection, request, Attempt(request.address))
@@ -125,7 +135,7 @@ def _get_once(connection: socket.socket, request: Request, attempt: Attempt) -> 
     connection.sendall(_format_get(request))
     response = _Response(connection)
     try:
-        head = response.read_head()
+        head = response.read_head(may_switch=bool(find_value(request.headers, "upgrade")))
     except InvalidResponseError as error:
         attempt.response_s = time.monotonic() - began
         _note_invalid_head(attempt, response.start, error)
@@ -155,6 +165,9 @@ def _note_head(attempt: Attempt, head: Head) -> None:
     attempt.head_bytes = len(head.raw)
     attempt.is_relayed = any(head.headers.get(name) for name in RELAYED)
     attempt.sets_cookie = bool(head.headers.get("set-cookie"))
+    attempt.is_from_nginx = head.headers.get("server", "").startswith(("nginx", "openresty"))
+    if limit := re.search(r"timeout=([0-9]{1,6})", head.headers.get("keep-alive", "")):
+        attempt.idle_limit_s = float(limit[1])
     if HTTPStatus.MOVED_PERMANENTLY <= head.status < HTTPStatus.BAD_REQUEST:
         location = head.headers.get("location", "")
         attempt.location = location if len(location) <= MAX_LOCATION else ""
@@ -162,10 +175,12 @@ def _note_head(attempt: Attempt, head: Head) -> None:
 
 def _note_page(attempt: Attempt, request: Request, page: bytes) -> None:
     """Record the meaning of a well-known response. ``page`` has the head and the start of the body."""
-    is_refused = attempt.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)
-    attempt.needs_login = bool(re.search(LOGIN, page)) or (is_refused and attempt.asks_certificate)
+    attempt.needs_login = bool(re.search(LOGIN, page))
     attempt.marker = next((marker for marker, pattern in MARKERS.items() if re.search(pattern, page)), "")
-    if attempt.location in (_get_url(request), request.path) and not attempt.sets_cookie:
+    if attempt.asks_certificate and re.search(CERTIFICATE, page):
+        attempt.marker = messages.WANTS_CERTIFICATE
+    authority = find_value(request.headers, "host") or request.authority
+    if attempt.location in (f"{request.scheme}://{authority}{request.path}", request.path) and not attempt.sets_cookie:
         attempt.marker = messages.LOOP
 
 
@@ -210,11 +225,11 @@ def _format_get(request: Request) -> bytes:
     if request.is_proxied and request.scheme == "http":
         target = _get_url(request)
         fields |= _get_login(request)
-    return _format_head(f"GET {target}", fields)
+    return _format_head(f"GET {target}", fields, () if request.is_bare else request.headers)
 
 
-def _format_head(start: str, fields: dict[str, str]) -> bytes:
+def _format_head(start: str, fields: dict[str, str], given: Fields = ()) -> bytes:
     """Return a request without the fields that are empty."""
     fields = {**fields, "User-Agent": CLIENT, "Accept": "*/*"}
-    lines = [f"{name}: {value}" for name, value in fields.items() if value]
+    lines = [f"{name}: {value}" for name, value in override(fields.items(), given)]
     return "\r\n".join((f"{start} HTTP/1.1", *lines, "", "")).encode()

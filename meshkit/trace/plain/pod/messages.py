@@ -9,6 +9,7 @@ from typing import Literal
 
 from meshkit.protocols import dns
 from meshkit.protocols.catalog import TITLES, UNKNOWN
+from meshkit.protocols.headers import Fields
 from meshkit.protocols.steps import TlsMode
 
 CLIENT = "meshkit-trace"
@@ -30,6 +31,7 @@ FOREIGN = "other protocol"
 NXDOMAIN = dns.NXDOMAIN
 NO_DATA = dns.NO_DATA
 WANTS_TLS = "expects TLS"
+WANTS_CERTIFICATE = "expects a client certificate"
 UPSTREAM_FAILED = "upstream failed"
 MESH_DENIED = "denied by mesh"
 LOOP = "redirects to itself"
@@ -59,7 +61,7 @@ class Request:
     proxy_protocol: bool = False
     max_bytes: int = 4 << 20
     idle_s: float = 0.0
-    """The pause before a second request on the same connection."""
+    """The pause before a second request with HTTP/1.1, or before the first message of another protocol."""
     connect_timeout_s: float = CONNECT_S
     listen_s: float = 0.0
     """How long to wait for a greeting before sending anything."""
@@ -71,6 +73,7 @@ class Request:
     user: str = ""
     database: str = ""
     tls_mode: TlsMode = "prefer"
+    headers: Fields = field(default=(), repr=False)
 
 
 @dataclass
@@ -105,6 +108,15 @@ class Attempt:
     head_bytes: int = 0
     location: str = field(default="", repr=False)
     sets_cookie: bool = False
+    is_from_nginx: bool = False
+    chain_length: int = 0
+    """The number of certificates that the server sent, or 0 if that is unknown."""
+    idle_limit_s: float = 0.0
+    """The time after which the server closes idle connections, if it advertised or did that."""
+    stalled_s: float = 0.0
+    """How long the trace's own program waited for a CPU."""
+    replica_set: str = ""
+    members: Sequence[str] = ()
 
     @property
     def ok(self) -> bool:
@@ -120,8 +132,8 @@ class Attempt:
 
     @property
     def is_success(self) -> bool:
-        """Whether the answer is one that proxies don't make up: a status from 200 to 299, or a passed health check."""
-        return HTTPStatus.OK <= self.status < HTTPStatus.MULTIPLE_CHOICES or self.reply == "SERVING"
+        """Whether the answer is one that proxies don't make up: a status below 300, or a passed health check."""
+        return 0 < self.status < HTTPStatus.MULTIPLE_CHOICES or self.reply == "SERVING"
 
     @property
     def wait_s(self) -> float:
@@ -129,7 +141,7 @@ class Attempt:
         round_trip_s = self.connect_s or 0
         tls_wait_s = (self.tls_s or 0) - 2 * round_trip_s
         response_wait_s = (self.response_s or 0) - round_trip_s
-        return max(tls_wait_s, 0) + max(response_wait_s, 0)
+        return max(max(tls_wait_s, 0) + max(response_wait_s, 0) - self.stalled_s, 0)
 
     def __str__(self) -> str:
         title = TITLES.get(self.protocol, "")
@@ -158,6 +170,8 @@ class Question:
     use_hosts: bool = True
     port: int = 53
     tries: int = 4
+    wants_srv: bool = False
+    """Whether to ask for SRV records, which the result lists as HOST:PORT."""
 
 
 @dataclass
@@ -173,6 +187,8 @@ class Lookup:
     needs_tcp: bool = False
     took_s: float = 0.0
     search_s: float = 0.0
+    has_lost_query: bool = False
+    """Whether only a retry got a response. A server that is merely late responds to the first query too."""
 
     def __str__(self) -> str:
         return self.error or "resolved"

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
-from meshkit.trace.plain.pod import connections, exchange, messages, resolver
+from meshkit.trace.plain.pod import connections, exchange, messages, resolver, stalls
 
 HEARTBEAT_S = 2
 MAX_THREADS = 48
@@ -31,6 +31,7 @@ RUNNERS: dict[str, Callable[[Any], object]] = {
 def main() -> None:
     """Run tasks until stdin ends. The first argument is the container's name."""
     threading.Thread(target=_keep_container, args=(sys.argv[1],), daemon=True).start()
+    threading.Thread(target=stalls.METER.run, daemon=True).start()
     with ThreadPoolExecutor(MAX_THREADS) as pool:
         for line in sys.stdin:
             signal.alarm(0)

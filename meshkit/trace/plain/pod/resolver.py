@@ -13,10 +13,12 @@ from pathlib import Path
 from meshkit.protocols import dns
 from meshkit.trace.plain.pod.connections import create_socket, describe
 from meshkit.trace.plain.pod.messages import NO_DATA, NXDOMAIN, TIMEOUT, Lookup, Question
+from meshkit.trace.plain.pod.stalls import METER
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 HOSTS = Path("/etc/hosts")
 RETRY_S = 1.0
+LATE_S = 0.3
 LONGEST_S = 8.0
 MAX_SERVERS = 3
 """The C library ignores further servers (MAXNS in resolv.conf(5))."""
@@ -27,6 +29,7 @@ def resolve(question: Question) -> Lookup:
     servers, names = _read_settings(question.name)
     lookup = Lookup(servers=[question.server] if question.server else servers)
     began = time.monotonic()
+    stalled_s = METER.read()
     listed = [words[0] for words in _read_words(HOSTS) if question.name in words[1:]]
     if listed and question.use_hosts:
         lookup.addresses = [each for each in listed if ":" not in each] or listed
@@ -45,7 +48,7 @@ def resolve(question: Question) -> Lookup:
         lookup.error = describe(failure)
     except (IndexError, ValueError, struct.error):
         lookup.error = "invalid response"
-    lookup.took_s = time.monotonic() - began
+    lookup.took_s = max(time.monotonic() - began - (METER.read() - stalled_s), 0)
     return lookup
 
 
@@ -84,6 +87,10 @@ def _parse_ndots(options: list[str], default: int) -> int:
 def _resolve_name(name: str, question: Question, lookup: Lookup) -> tuple[list[str], str]:
     if lookup.search_s > LONGEST_S:
         raise TimeoutError
+    if question.wants_srv:
+        response = _ask(dns.create_query(name, dns.SRV), question, lookup)
+        servers = sorted(dns.parse_servers(response))
+        return servers, "" if servers else dns.get_error(response)
     for kind in dns.FAMILIES:
         response = _ask(dns.create_query(name, kind), question, lookup)
         if addresses := sorted(dns.parse_addresses(response)):
@@ -112,6 +119,8 @@ def _ask(query: bytes, question: Question, lookup: Lookup) -> bytes:
                 if not ready:
                     lookup.silent.append(server)
                     continue
+                if lookup.silent and not response and not select.select(waiting[:1], [], [], LATE_S)[0]:
+                    lookup.has_lost_query = True
                 response = ready[0].recv(4096)
             except OSError as error:
                 failure = error

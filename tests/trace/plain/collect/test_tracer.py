@@ -14,7 +14,8 @@ from meshkit.trace.plain.collect.http_proxy import find_denied_proxy
 from meshkit.trace.plain.collect.objects import Objects
 from meshkit.trace.plain.collect.tracer import Tracer, explain_loss
 from meshkit.trace.plain.diagnosis import diagnose
-from meshkit.trace.plain.evidence import Inside, PlainEvidence
+from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.measurements import Inside
 from meshkit.trace.plain.path import Backend, Endpoint, Leg
 from meshkit.trace.plain.pod.messages import CLOSED, REFUSED, TIMEOUT, Attempt
 
