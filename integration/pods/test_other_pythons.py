@@ -19,13 +19,21 @@ from meshkit.errors import MeshkitError
 from meshkit.expose import proxy_objects
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.trace.exposed.collect import namespaces
+from meshkit.trace.exposed.collect import namespaces, requests
 from meshkit.trace.plain.collect import agent
 
 pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).parents[2]
-PROGRAMS = (AGENT, proxy_objects.PROGRAM, container.PROGRAM, namespaces.PROGRAM, agent.PROGRAM, transfers.PROGRAM)
+PROGRAMS = (
+    AGENT,
+    proxy_objects.PROGRAM,
+    container.PROGRAM,
+    namespaces.PROGRAM,
+    requests.PROGRAM,
+    agent.PROGRAM,
+    transfers.PROGRAM,
+)
 PACK = """
 import json, pathlib, sys
 sys.path.insert(0, sys.argv[1])

@@ -71,6 +71,20 @@ def test_denied_path_exits_with_1(world: World) -> None:
     assert seen["cause"]["fix"].endswith("meshkit allow frontend backend")
 
 
+def test_header_satisfies_intention(world: World) -> None:
+    name = world.destination.name
+    permission = {"Action": "allow", "HTTP": {"Header": [{"Name": "x-tenant", "Exact": "blue"}]}}
+    with access.permissions_for_another_path(world):
+        world.config("service-intentions", name, Sources=[{"Name": world.source.name, "Permissions": [permission]}])
+        world.configured(world.destination, "x-tenant")
+        world.wait_for(lambda: world.command("-H", "X-Tenant: blue")["exit_code"] == 0, "an allowed request")
+        denied = world.command()
+    world.mends()
+
+    assert "allow depending on header x-tenant" in denied["cause"]["evidence"], denied
+    assert "blue" not in json.dumps(denied)
+
+
 def test_token_for_one_datacenter_is_named(world: World) -> None:
     """The trace finds the token in the real Envoy, and asks the real Consul for its rights."""
     with tokens.identity_for_one_datacenter(world):

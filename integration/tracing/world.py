@@ -28,7 +28,7 @@ from meshkit.protocols import http1
 from meshkit.report import trace as report
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups.table import conclude
 
 SETTLED_S, ANSWERED_S, ACCEPTED_S = 60.0, 2.0, 1.0
 WHOLE_S = 180.0
@@ -66,7 +66,7 @@ class World:
     def trace(self, *, by_name: bool = False) -> dict[str, Any]:
         """Trace the path in this process, and return the result as JSON."""
         ends = (ServiceRef(w.datacenter, w.name) for w in (self.source, self.destination))
-        return report.as_json(diagnose(Trace(self.context, ServicePath(*ends), by_name=by_name)()))
+        return report.as_json(conclude(self.context, Trace(self.context, ServicePath(*ends), by_name=by_name)()))
 
     def command(self, *arguments: str) -> dict[str, Any]:
         """Run ``meshkit trace`` and return its JSON with the exit code."""

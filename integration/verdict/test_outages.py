@@ -23,6 +23,7 @@ pytestmark = [pytest.mark.lab, CUTS_LINKS]
 MAX_DELAY_S = 60.0
 COMMANDS = ("status", "check", "list", "api")
 NOT_IN_LAB = {
+    "exposure_oom_kill": "the lab doesn't enforce memory limits",
     "proxies_certificate_expired": "Consul's shortest lifetime of a certificate is an hour",
     "proxies_cannot_renew": "integration/unattended/test_lost_primary.py stops the primary",
     "gateway_lacks_route": "a race within Consul causes it",
@@ -165,4 +166,5 @@ def test_each_cause_has_a_breakage():
     breakages = [*OUTAGES.values(), *THREATS.values(), *CALLER_FAULTS.values()]
     tested = {code for each in breakages for code in (each.code, each.traced)}
     tested |= {"members_outdated", "caller_not_exposed", "traffic_elsewhere"}
+    tested |= {"exposure_slow", "jwt_rejected", "path_continues"}  # in test_traces.py
     assert {cause.code for cause in EXPOSURE_CAUSES} - tested == NOT_IN_LAB.keys()

@@ -365,6 +365,7 @@ class Fleet:
         contexts: Sequence[str] = (),
         namespace: str = "",
         path: str = "/",
+        headers: Mapping[str, str] | Sequence[str] = (),
         via: Via = "auto",
         image: str = "",
         ca_file: File = "",
@@ -377,12 +378,14 @@ class Fleet:
 
         This needs no federation. ``watch`` is the longest time to wait for a failure. Short forms such as
         ``deploy/caller`` and ``svc/web`` use ``namespace``, and the first of ``contexts`` or the current context.
+        ``headers`` is a mapping, or texts as for ``--header``.
         """
         from meshkit.api import plain_traces
 
         with self._attend() as caller:
             options = plain_traces.parse_options(
                 path=path,
+                headers=headers,
                 via=via,
                 image=image,
                 ca_file=ca_file,

@@ -59,13 +59,25 @@ class Mesh:
         with self._connect(partial=deep) as (_, context):
             return health.examine(context) if deep else health.check(context)
 
-    def trace(self, source: str, destination: str, *, path: str = "/", by_name: bool = False) -> Diagnosis:
-        """Send a request between two services, each as ``DATACENTER/SERVICE``, and find the first broken hop."""
-        from meshkit.api import traces
+    def trace(
+        self,
+        source: str,
+        destination: str,
+        *,
+        path: str = "/",
+        by_name: bool = False,
+        headers: Mapping[str, str] | Sequence[str] = (),
+    ) -> Diagnosis:
+        """Send a request between two services, each as ``DATACENTER/SERVICE``, and find the first broken hop.
+
+        ``headers`` is a mapping, or texts as for ``--header``.
+        """
+        from meshkit.api import trace_headers, traces
 
         traces.check_arguments(source, destination, path)
+        parsed = trace_headers.read_headers(headers)
         with self._connect(partial=True) as (_, context):
-            return traces.trace(context, source, destination, path, by_name=by_name)
+            return traces.trace(context, source, destination, path, by_name=by_name, headers=parsed)
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""

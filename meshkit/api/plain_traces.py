@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from meshkit.api import trace_arguments, traces
 from meshkit.api.arguments import Duration, File
+from meshkit.api.import_traces import Continuation
+from meshkit.api.trace_headers import read_headers
 from meshkit.backends.kubeconfig_entries import read_contexts
 from meshkit.config import duration
 from meshkit.errors import MeshkitError, UsageError
@@ -41,6 +43,7 @@ MAX_WATCH_S = 7 * 86_400.0
 def parse_options(  # noqa: PLR0913 - the options of the command
     *,
     path: str = "/",
+    headers: Mapping[str, str] | Sequence[str] = (),
     via: Via = "auto",
     image: str = "",
     ca_file: File | None = None,
@@ -60,6 +63,7 @@ def parse_options(  # noqa: PLR0913 - the options of the command
         watch_s=duration.parse_option("--duration", watch, least_s=0, most_s=MAX_WATCH_S),
         idle_s=duration.parse_option("--idle", idle, least_s=0, most_s=MAX_IDLE_S),
         connections=connections,
+        headers=read_headers(headers),
     )
     if via == "objects" and (options.watch_s or options.idle_s or connections):
         raise UsageError("--watch, --idle and --connections need requests", hint="remove --via objects")
@@ -75,7 +79,10 @@ def trace(  # noqa: PLR0913 - the options of the command
     *,
     namespace: str = "",
 ) -> Diagnosis:
-    """Trace without a federation. Also search ``contexts`` for the destination; a short source is in the first one."""
+    """Trace from a workload, and continue through an imported Service.
+
+    Also search ``contexts`` for the destination. A short source is in the first one.
+    """
     start, end = trace_arguments.expand(source, destination, contexts=contexts, namespace=namespace, path=options.path)
     title = f"{start} to {end}"
     servers = {entry.name: entry.server for entry in read_contexts(strict=True)}
@@ -94,9 +101,10 @@ def trace(  # noqa: PLR0913 - the options of the command
     session = clients.connect(list(clusters.values()), caller.observe, caller.timeout_s)
     if isinstance(end, short_forms.KindName) and end.kind == "Pod":
         end = read_pod_target(session.kube[end.cluster], end, options.path)
-    return Tracer(
+    near = Tracer(
         session=session, title=title, source=start, destination=end, options=options, confirm=caller.confirm
     ).run()
+    return Continuation(caller, session.kube, source=start, destination=end, options=options).follow(near)
 
 
 def trace_any(  # noqa: PLR0913 - the options of the command
@@ -122,11 +130,11 @@ def trace_any(  # noqa: PLR0913 - the options of the command
         source = _replace_datacenter(federation, source)
         destination = _replace_datacenter(federation, destination)
         return trace(caller, source, destination, choice.contexts, options)
-    if options != TraceOptions(options.path):
+    if options != TraceOptions(options.path, headers=options.headers):
         hint = "remove the other options, or trace from CONTEXT/NAMESPACE/WORKLOAD to a URL"
-        raise UsageError("traces through a federation support only --path and --by-name", hint)
+        raise UsageError("traces through a federation support only --path, --header and --by-name", hint)
     with caller.connect(federation, state) as context:
-        return traces.trace(context, source, destination, options.path, by_name=by_name)
+        return traces.trace(context, source, destination, options.path, by_name=by_name, headers=options.headers)
 
 
 def _require_federation(caller: Caller, choice: FederationChoice) -> tuple[Federation, State]:

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from meshkit.federation.context import Context
 from meshkit.trace.exposed.collect import ports
 from meshkit.trace.exposed.collect.gather import trace_ports
-from meshkit.trace.exposed.diagnosis import diagnose_ports
+from meshkit.trace.exposed.collect.requests import Request
+from meshkit.trace.exposed.evidence import ExposedPath
+from meshkit.trace.exposed.follow_ups import table as exposed_follow_ups
+from meshkit.trace.headers import Headers
 from meshkit.trace.mesh import arguments
 from meshkit.trace.mesh.collect import gather
-from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups import table as mesh_follow_ups
 from meshkit.trace.result import Diagnosis
 from meshkit.trace.url_path import check_url_path
 
@@ -22,11 +28,21 @@ def check_arguments(source: str, destination: str, path: str) -> None:
         arguments.check_arguments(source, destination, path)
 
 
-def trace(context: Context, source: str, destination: str, path: str, *, by_name: bool) -> Diagnosis:
+def trace(  # noqa: PLR0913 - the options of the command
+    context: Context, source: str, destination: str, path: str, *, by_name: bool, headers: Headers = ()
+) -> Diagnosis:
     """Send a request from the source to the destination, and find the first broken hop."""
     began = context.clock.monotonic()
     if paths := ports.find_paths(context, source, destination):
-        found = trace_ports(context, paths, path)
-        return diagnose_ports(found, context.clock.monotonic() - began)
-    ends = arguments.parse_path(context.federation, source, destination)
-    return diagnose(gather.Trace(context, ends, path, by_name)())
+        found = trace_exposure(context, paths, Request(path, headers))
+    else:
+        ends = arguments.parse_path(context.federation, source, destination)
+        found = mesh_follow_ups.conclude(context, gather.Trace(context, ends, path, by_name, headers=headers)())
+    return replace(found, took_s=context.clock.monotonic() - began)
+
+
+def trace_exposure(context: Context, paths: Sequence[ExposedPath], request: Request) -> Diagnosis:
+    """Send a request to each exposed port, and return the diagnosis of the worst one."""
+    began = context.clock.monotonic()
+    found = exposed_follow_ups.conclude(context, trace_ports(context, paths, request))
+    return replace(found, took_s=context.clock.monotonic() - began)

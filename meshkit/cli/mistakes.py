@@ -29,7 +29,7 @@ OTHER_NAMES = {
 """Hints for the names that other tools give to meshkit's commands."""
 
 _FILE_SUFFIXES = (".yaml", ".yml", ".json")
-_PRIVATE_OPTIONS = ("--set", "--set-string", "--target", "--")
+_PRIVATE_OPTIONS = ("--set", "--set-string", "--target", "--header", "-H", "--")
 """Hints don't repeat the words after these, because Helm values, headers and Consul's arguments can be secrets."""
 
 

@@ -14,7 +14,7 @@ from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App, Command
 from meshkit.cli.options import ExistingFederation, Yes
 from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.errors import MeshkitError, UnreachableError, UsageError
 
 if TYPE_CHECKING:
     from meshkit.trace.plain.arguments import TraceOptions
@@ -23,19 +23,24 @@ if TYPE_CHECKING:
 app = App()
 
 URL_WITH_SECRETS = re.compile(r"([^/@?]*://).*[@?;].*", re.DOTALL)
+HEADER_OPTIONS = ("-H", "--header")
 
 
 class TraceCommand(Command):
-    """A command whose errors can't quote the password of a URL, wherever the user put the URL."""
+    """A command whose errors can't quote a header or the password of a URL, wherever the user put the URL."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments with placeholders for such URLs, and then restore only the destination."""
         hidden = []
-        for argument in args:
-            url = URL_WITH_SECRETS.fullmatch(argument)
+        for before, argument in zip(("", *args), args, strict=False):
+            is_header = before in HEADER_OPTIONS or argument.startswith(HEADER_OPTIONS)
+            ctx.allow_extra_args |= is_header  # the parser would quote the rest of a header that lacks its quotes
+            url = None if is_header else URL_WITH_SECRETS.fullmatch(argument)
             hidden.append(f"{url[1]}..." if url else argument)
         originals = dict(zip(hidden, args, strict=True))
         rest = super().parse_args(ctx, hidden)
+        if rest and not ctx.resilient_parsing:
+            raise UsageError("got too many arguments", hint="quote each header, as in: -H 'Accept: application/json'")
         if destination := originals.get(ctx.params.get("destination")):
             ctx.params["destination"] = destination
         return list(rest)
@@ -85,19 +90,22 @@ class PlainOptions:
         Path | None, typer.Option(metavar="FILE", help="CA certificates that the application trusts, in PEM format.")
     ] = None
     timeout: Annotated[str, typer.Option(metavar="TIME", help="Time to wait for each response.")] = "5s"
-    watch: Annotated[bool, typer.Option("--watch", help="Repeat the request until it fails, then diagnose.")] = False
+    watch: Annotated[
+        bool, typer.Option("--watch", help="Repeat the request until it fails or is slow, then diagnose.")
+    ] = False
     duration: Annotated[str, typer.Option(metavar="TIME", help="Longest time to watch (default: 24h).")] = ""
     idle: Annotated[str, typer.Option(metavar="TIME", help="Pause after which a connection must still work.")] = ""
     connections: Annotated[
         int | None, typer.Option(metavar="N", help="Connections to hold open at once, to find limits of NAT gateways.")
     ] = None
 
-    def parse(self, path: str) -> TraceOptions:
+    def parse(self, path: str, headers: list[str]) -> TraceOptions:
         """Return the options of the trace, or raise UsageError."""
         from meshkit.api import plain_traces
 
         return plain_traces.parse_options(
             path=path,
+            headers=headers,
             via=self.via,
             image=self.image,
             ca_file=self.ca_file,
@@ -130,6 +138,16 @@ def trace(
     ],
     *,
     path: Annotated[str, typer.Option(metavar="PATH", help="URL path of the request.")] = "/",
+    headers: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--header",
+            "-H",
+            metavar="HEADER",
+            help="Request header as 'NAME: VALUE', or @FILE with one header on each line (@- for stdin). "
+            "'NAME:' removes a default header. Repeatable.",
+        ),
+    ] = None,
     by_name: Annotated[
         bool, typer.Option("--by-name", help="Also check that the source can resolve the destination with DNS.")
     ] = False,
@@ -147,7 +165,8 @@ def trace(
     lists its measurements.
 
     Without a federation, it asks before it adds an ephemeral container to the pod. If you may not do that, it uses a
-    temporary stand-in pod, or only reads objects. Traces through a federation change nothing.
+    temporary stand-in pod, or only reads objects. Traces through a federation change nothing. If the destination is an
+    imported Service, the trace continues to the cluster that serves it.
 
     The exit code is 1 if the path is broken or could not be tested, or if --watch ends with a problem. It is 3 if a
     cluster is unreachable. Otherwise, warnings don't change the exit code.
@@ -160,11 +179,13 @@ def trace(
       meshkit trace eks/shop/frontend http://backend.example:8080 --context aks
       meshkit trace eks/shop/frontend aks/shop/backend:8080
       meshkit trace eks/shop/frontend db.example:5432 --watch
+      meshkit trace deploy/frontend http://backend/orders -H 'Host: shop.example'
+      meshkit trace aks/shop eks/shop/backend -H @headers.txt
       meshkit trace eks/frontend aks/backend --path /healthz --output html > trace.html
     """
     from meshkit.api import plain_traces
 
-    options = plain.parse(path)
+    options = plain.parse(path, headers or [])
     with terminal.attend(yes=yes) as user:
         caller = replace(user, confirm=partial(_confirm, yes=yes))
         diagnosis = plain_traces.trace_any(caller, source, destination, federation.choice, options, by_name=by_name)

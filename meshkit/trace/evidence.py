@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from meshkit.errors import MeshkitError
+from meshkit.kubernetes import Manifest
 from meshkit.model.nodes import LostNode
 
 # The lowest HTTP status of client errors and of server errors.
@@ -45,3 +46,9 @@ class Pod:
     containers: tuple[str, ...] = ()
     listening: frozenset[tuple[str, int]] | None = None
     lost_node: LostNode | None = None
+    manifest: Manifest = field(default_factory=dict, compare=False, repr=False)
+
+
+def list_manifests(pods: Iterable[Pod | None]) -> list[Manifest]:
+    """Return the manifests of the pods that were found."""
+    return [pod.manifest for pod in pods if pod and pod.manifest]

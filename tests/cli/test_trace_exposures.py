@@ -48,7 +48,7 @@ class Shop(FakeProxies):
         return result
 
     def answer(self, error, status=503):
-        self.pages["/request"] = {"status": status, "error": error, "seconds": 3.0}
+        self.pages["/request"] = {"status": status, "error": error, "seconds": 3.0 if TIMED_OUT in error else 0.07}
 
     def trace(self, path=PATH, code=0):
         found = json.loads(self.run(f"trace {path} -o json", code).out)

@@ -27,10 +27,17 @@ from meshkit.pods import libraries
 from meshkit.pods.program import MAX_BYTES, PACKAGE
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.trace.exposed.collect import namespaces
+from meshkit.trace.exposed.collect import namespaces, requests
 from meshkit.trace.plain.collect import agent
 
-SMALL = [container.PROGRAM, proxy_objects.PROGRAM, namespaces.PROGRAM, agent.PROGRAM, transfers.PROGRAM]
+SMALL = [
+    container.PROGRAM,
+    proxy_objects.PROGRAM,
+    namespaces.PROGRAM,
+    requests.PROGRAM,
+    agent.PROGRAM,
+    transfers.PROGRAM,
+]
 FEDERATION = described()
 PROXY_MODULE = "expose/pod/main.py"
 PRINT_AGENT = """

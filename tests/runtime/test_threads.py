@@ -25,6 +25,7 @@ READ_RESULTS = {
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
     "trace/exposed/collect/connect_program.py": "it reads all results, and the first exception ends the program",
+    "trace/exposed/collect/request_program.py": "it reads all results, and the first exception ends the program",
     "trace/plain/pod/program.py": "it reads all futures, and the first exception ends the program",
 }
 """The files that may create futures without ``threads.Pool``."""

@@ -35,7 +35,7 @@ def intention_missing(world: World) -> Iterator[None]:
     world.lab.meshkit("allow", world.source.name, world.destination.name)
 
 
-@breakage("intention_permissions", "destination sidecar")
+@breakage("intention_permissions", "destination sidecar", words=("its rules are: allow",))
 def permissions_for_another_path(world: World) -> Iterator[None]:
     there, leave = world.destination.name, {"Action": "allow", "HTTP": {"PathExact": "/admin"}}
     world.config("service-defaults", there, Protocol="http")

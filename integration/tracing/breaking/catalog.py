@@ -12,7 +12,7 @@ from tracing.workload import Upstream
 from tracing.world import World
 
 
-@breakage("destination_not_registered", "lookup")
+@breakage("destination_not_registered", "lookup", words=("no service has a similar name",))
 def not_registered(world: World) -> Iterator[None]:
     world.deregister()
     world.fails()
@@ -20,7 +20,7 @@ def not_registered(world: World) -> Iterator[None]:
     world.register_all()
 
 
-@breakage("sidecar_missing", "destination sidecar")
+@breakage("sidecar_missing", "destination sidecar", words=("has a container for Envoy",))
 def sidecar_missing(world: World) -> Iterator[None]:
     world.deregister(f"{world.destination.name}-sidecar-proxy")
     world.fails()
@@ -71,7 +71,7 @@ def source_not_registered(world: World) -> Iterator[None]:
     world.register(source.sidecar(), source.datacenter)
 
 
-@breakage("redirect_dead", "lookup")
+@breakage("redirect_dead", "lookup", words=("has a service-splitter",))
 def splitter_to_nowhere(world: World) -> Iterator[None]:
     with _http(world):
         splits = [{"Weight": 100, "Service": "renamed"}]

@@ -17,7 +17,7 @@ def clock_of_a_cluster(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("clock_skew", "destination gateway", "degraded")
+@breakage("clock_skew", "destination gateway", "degraded", words=("runs on node",))
 def clock_of_a_gateway(world: World) -> Iterator[None]:
     address = world.gateways(world.destination.datacenter)[0]["status"]["podIP"]
     with shifted(envoy_of(address), -5 * MINUTE_S):

@@ -25,7 +25,7 @@ def dns_forwarded_to_nobody(world: World) -> Iterator[None]:
     world.write_dns(world.source.datacenter, before)
 
 
-@breakage("cluster_dns_down", "lookup", "degraded")
+@breakage("cluster_dns_down", "lookup", "degraded", words=("has 0 replicas",))
 def dns_down(world: World) -> Iterator[None]:
     dc = world.source.datacenter
     world.scale_dns(dc, 0)

@@ -15,7 +15,7 @@ from tracing.world import World, envoy_of, frozen
 PUBLIC_SERVICE = "meshkit-mesh-gateway"
 
 
-@breakage("gateway_down", "destination gateway")
+@breakage("gateway_down", "destination gateway", words=("has 0 replicas",))
 def remote_gateway_down(world: World) -> Iterator[None]:
     world.scale(world.destination.datacenter, 0)
     yield
@@ -118,7 +118,7 @@ def inner_service_selects_nobody(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("gateway_unaddressed", "network")
+@breakage("gateway_unaddressed", "network", words=("doesn't exist",))
 def public_service_is_gone(world: World) -> Iterator[None]:
     world.kubectl(world.destination.datacenter, "delete", "service", PUBLIC_SERVICE)
     world.fails()

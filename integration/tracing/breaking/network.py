@@ -92,7 +92,7 @@ def packets_from_the_source_gateway_dropped(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("packets_dropped", "destination sidecar")
+@breakage("packets_dropped", "destination sidecar", words=("NetworkPolicies allow",))
 def packets_to_the_sidecar_dropped(world: World) -> Iterator[None]:
     address = world.destination.address
     with world.dropped(address, "INPUT", "-p", "tcp", "--dport", str(SIDECAR_PORT)):

@@ -59,7 +59,7 @@ def no_route(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("fault_injected", "source sidecar", words=("418",))
+@breakage("fault_injected", "source sidecar", words=("418", "custom settings"))
 def fault_injection(world: World) -> Iterator[None]:
     with _listener(world, ("fault", "HTTPFault", {"abort": {"http_status": 418, "percentage": {"numerator": 100}}})):
         yield

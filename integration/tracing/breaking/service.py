@@ -50,7 +50,7 @@ def service_not_listening(world: World) -> Iterator[None]:
     world.switch("")
 
 
-@breakage("service_not_listening", "service")
+@breakage("service_not_listening", "service", words=("exited with code",))
 def service_crashes(world: World) -> Iterator[None]:
     world.kill_until_pause(world.destination, "service", "python3 -c")
     yield

@@ -167,7 +167,7 @@ def disconnect_destination(world: World) -> Iterator[None]:
         world.register(world.destination.sidecar())
 
 
-@breakage("xds_disconnected", "destination sidecar", "degraded")
+@breakage("xds_disconnected", "destination sidecar", "degraded", words=("NetworkPolicies allow",))
 def sidecar_cut_off_from_its_servers(world: World) -> Iterator[None]:
     with disconnect_destination(world):
         yield

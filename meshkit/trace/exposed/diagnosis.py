@@ -10,16 +10,18 @@ from meshkit.expose.proxy_config import get_import_name
 from meshkit.protocols.catalog import TITLES
 from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import describe_errors
+from meshkit.trace.exposed.causes.degradation import OOM_KILL, list_path_restarts
 from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.trace.exposed.findings import BETWEEN, find_causes
 from meshkit.trace.hops import PATH, Hop, order
+from meshkit.trace.path_restarts import describe_restarts
 from meshkit.trace.result import MOST_SEVERE_FIRST, Diagnosis, HopResult, HopVerdict, Tested, Verdict
 
 WORST_FIRST: tuple[Verdict, ...] = ("broken", "unknown", "degraded", "healthy")
 DEEPEST_FIRST: tuple[Tested, ...] = ("application", "proxy", "connection", "nothing")
 
 
-def diagnose_ports(ports: Sequence[ExposedEvidence], took_s: float) -> Diagnosis:
+def diagnose_ports(ports: Sequence[ExposedEvidence]) -> Diagnosis:
     """Return the diagnosis of the port with the worst verdict, with the causes and observations of the other ports."""
     used_first = sorted(ports, key=lambda each: each.is_elsewhere)
     worst, *others = sorted(map(diagnose, used_first), key=lambda each: WORST_FIRST.index(each.verdict))
@@ -28,7 +30,7 @@ def diagnose_ports(ports: Sequence[ExposedEvidence], took_s: float) -> Diagnosis
         worst,
         other_findings=tuple(dict.fromkeys((*worst.other_findings, *more))),
         observations=(*worst.observations, *(f"{each.route}: {each.verdict}" for each in others)),
-        took_s=took_s,
+        recent_changes=describe_restarts(restart for each in ports for restart in list_path_restarts(each)),
         tested=max(
             (each.tested for each in (worst, *others) if each.verdict == worst.verdict), key=DEEPEST_FIRST.index
         ),
@@ -37,7 +39,7 @@ def diagnose_ports(ports: Sequence[ExposedEvidence], took_s: float) -> Diagnosis
 
 def diagnose(evidence: ExposedEvidence) -> Diagnosis:
     """Evaluate all causes. A path is only degraded while another datacenter answers for the destination."""
-    findings = sorted(find_causes(evidence), key=lambda each: (MOST_SEVERE_FIRST.index(each.severity), order(each.hop)))
+    findings = sorted(find_causes(evidence), key=_rank)
     # The proxy asks for a JWT before it connects to the application.
     is_hidden = evidence.needs_jwt and not evidence.is_elsewhere and CONNECTED not in evidence.connections.values()
     works = evidence.succeeded and not (is_hidden and any(each.hop == "service" for each in findings))
@@ -66,6 +68,11 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
         tag=f"request to {evidence.path.address}" if evidence.answer else "",
         tested=_get_tested(evidence),
     )
+
+
+def _rank(finding: Finding) -> tuple[int, bool, int]:
+    """Return a sort key. A present problem outranks a past one."""
+    return MOST_SEVERE_FIRST.index(finding.severity), finding.code == OOM_KILL, order(finding.hop)
 
 
 def _get_tested(evidence: ExposedEvidence) -> Tested:
@@ -155,5 +162,8 @@ def _list_observations(evidence: ExposedEvidence) -> Iterator[str]:
             yield f"pod {pod} reports {name}: {each['state']}, weight {each['weight']} {each['detail']}".rstrip()
     for address, result in evidence.connections.items():
         yield f"connection from a proxy in {path.server} to {address}: {result}"
+    for address, direct in evidence.direct.items():
+        result = direct["error"] or f"HTTP status {direct['status']}"
+        yield f"request from a proxy in {path.server} to {address}: {result} ({direct['seconds']:.2f} s)"
     if evidence.mesh:
         yield from (f"between the mesh probes: {line}" for line in evidence.mesh.observations)

@@ -12,15 +12,21 @@ from meshkit.expose.pod.names import REFUSAL
 from meshkit.expose.pod.status import DestinationStatus, ProxyStatus
 from meshkit.expose.pod.view import Json
 from meshkit.expose.verification import NEEDS_JWT
+from meshkit.kubernetes import get_name, get_value
 from meshkit.model.exposure import ExposedPort, Exposure, Place
 from meshkit.model.nodes import LostNode
 from meshkit.trace.evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.trace.hops import Hop
 from meshkit.trace.mesh.evidence import Instance
+from meshkit.trace.pod_traits import describe_shared
 from meshkit.trace.result import Diagnosis
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
+SLOW_S = 1.0
+"""The time from which a response is slow, without the round trips between the proxies."""
+ROUND_TRIPS = 4
+"""The round trips of a request on a new connection: one for TCP, two for TLS 1.2 and one for HTTP."""
 REQUEST = "request"
 """The name of the test request among the data sources."""
 
@@ -50,6 +56,11 @@ class ExposedPath:
     def host(self) -> str:
         """The host outside Kubernetes, or an empty string."""
         return next(each.host for each in self.exposure.sources if each.datacenter == self.server.datacenter)
+
+    @property
+    def application(self) -> str:
+        """The argument of ``kubectl logs`` for the application. A StatefulSet's pods are named like their hosts."""
+        return self.exposure.member or f"service/{self.exposure.service}"
 
     @property
     def crosses(self) -> bool:
@@ -106,6 +117,19 @@ class Proxies:
 
 
 @dataclass(frozen=True)
+class Application:
+    """The pods behind an exposed port, and the first ready addresses as ``HOST:PORT``."""
+
+    pods: Sequence[Manifest] = field(default=(), repr=False)
+    addresses: Sequence[str] = ()
+
+    def find_pods(self, addresses: Collection[str]) -> list[Manifest]:
+        """Return the pods with these addresses."""
+        hosts = {each.rpartition(":")[0] for each in addresses}
+        return [pod for pod in self.pods if get_value(pod, "status.podIP") in hosts]
+
+
+@dataclass(frozen=True)
 class ExposedEvidence:
     """All data about a path to an exposed port.
 
@@ -124,6 +148,13 @@ class ExposedEvidence:
     mesh: Diagnosis | None = None
     gateways: Mapping[str, Collection[tuple[str, int]]] = field(default_factory=dict)
     blocking: Sequence[str] = ()
+    application: Application = Application()
+    gateway_pods: Mapping[str, Sequence[Manifest]] = field(default_factory=dict, repr=False)
+    """The pods of the mesh gateways by datacenter."""
+    repeated: Json | None = None
+    """The answer to a second request after a slow one, with the times of its phases."""
+    direct: Mapping[str, Json] = field(default_factory=dict)
+    """The answer of each address of the application to a request from the destination's proxy."""
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
 
     @property
@@ -194,3 +225,49 @@ class ExposedEvidence:
     def is_accepting(self) -> bool:
         """Whether all tested addresses of the application accepted a connection."""
         return set(self.connections.values()) == {CONNECTED}
+
+    @property
+    def service(self) -> Manifest | None:
+        """The exposed Service, unless the application is a host outside Kubernetes."""
+        return None if self.path.host else self.destination.services.get(self.path.exposure.service)
+
+    @property
+    def publishes_unready(self) -> bool:
+        """Whether the exposed Service's pods get connections before they are ready."""
+        return bool(get_value(self.service, "spec.publishNotReadyAddresses"))
+
+    @property
+    def rtt_s(self) -> float:
+        """The shortest round-trip time that a calling proxy reports, or 0."""
+        return min((each["rtt_s"] for each in self.reports if each["rtt_s"]), default=0.0)
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the last request to the destination succeeded late. The time of a TCP test includes waiting."""
+        answer = self.repeated or self.answer
+        if not answer or not self.succeeded or self.is_elsewhere or self.path.port.protocol == "tcp":
+            return False
+        return bool(answer["seconds"] > SLOW_S + ROUND_TRIPS * self.rtt_s)
+
+    @property
+    def failed_directly(self) -> dict[str, Json]:
+        """The failed answers of the application's addresses that accept connections."""
+        connected = {at: each for at, each in self.direct.items() if "connect_s" in each}
+        return {at: each for at, each in connected.items() if each["error"] or each["status"] >= SERVER_ERROR}
+
+    @property
+    def affected(self) -> list[str]:
+        """The application's addresses whose connections fail, or else whose requests fail or are slow."""
+        unconnected = [at for at, result in self.connections.items() if result != CONNECTED]
+        slow = [at for at, each in self.direct.items() if each["seconds"] > SLOW_S]
+        return unconnected or list(self.failed_directly) or slow
+
+    def describe_affected(self, affected: Collection[str], tested: Collection[str]) -> str:
+        """Return the end of a finding's text, which names the affected pods if others are unaffected."""
+        others = set(tested).difference(affected)
+        if not affected or not others:
+            return ""
+        pods = self.application.find_pods(affected)
+        text = f"; this affects {len(affected)} of {len(tested)} pods: {', '.join([*map(get_name, pods)] or affected)}"
+        shared = describe_shared(pods, self.application.find_pods(others))
+        return f"{text}; {shared}" if shared else text

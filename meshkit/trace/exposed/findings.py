@@ -7,11 +7,12 @@ from collections.abc import Iterator
 
 from meshkit.errors import UnreachableError
 from meshkit.expose.proxy_config import get_identity
-from meshkit.kubernetes import kubectl
+from meshkit.kubernetes import get_name, kubectl
 from meshkit.model.nodes import describe_lost, merge_lost
 from meshkit.runtime import hints
 from meshkit.trace.cause import AT_DESTINATION, Cause, Detection, Finding, Severity, fill_placeholders
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.trace.exposed.causes.degradation import SLOW
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE, REQUESTS_FAILING
 from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.hops import CONTROL_PLANE, Hop
@@ -47,6 +48,8 @@ def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     reasons = [*shared, *(each for each in own if each.code in EXPLAIN_SILENCE)]
     if any(each.severity in ("error", "suspected") for each in reasons):
         own = [each for each in own if each.code != NO_RESPONSE]
+    if any(each.hop in BETWEEN for each in shared):
+        own = [each for each in own if (each.code, each.hop) != (SLOW, "destination sidecar")]
     named = {each.datacenter for each in shared if each.code == NODE_LOST}
     lost = [each for each in _find_lost_nodes(evidence) if each.datacenter not in named]
     errors = [each for each in (*own, *shared) if each.severity in ("error", "suspected")]
@@ -74,6 +77,7 @@ def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], de
         "caller": str(path.origin),
         "name": exposure.full_name,
         "service": exposure.service,
+        "application": next(map(get_name, evidence.application.find_pods(evidence.affected)), path.application),
         "source": get_identity(path.caller),
         "destination": get_identity(path.server),
         "destination_dc": path.server.datacenter,

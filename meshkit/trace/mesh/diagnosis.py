@@ -14,14 +14,17 @@ from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import describe_errors
 from meshkit.trace.hops import PATH, Hop, order
 from meshkit.trace.mesh import measurement_keys, request_progress, responder
-from meshkit.trace.mesh.causes import MESH_CAUSES, config_entries, nodes, replies
+from meshkit.trace.mesh.causes import MESH_CAUSES, config_entries, delays, history, nodes, replies
 from meshkit.trace.mesh.components import envoys
 from meshkit.trace.mesh.evidence import Evidence
 from meshkit.trace.mesh.findings import evaluate
+from meshkit.trace.path_restarts import describe_restarts
 from meshkit.trace.result import MOST_SEVERE_FIRST, Diagnosis, HopResult, HopVerdict, Tested, Verdict
 
 NEXT: dict[Hop, Hop] = dict(zip(PATH, (*PATH[1:], PATH[-1]), strict=True))
 SYMPTOMS = frozenset(cause.code for cause in replies.SYMPTOMS)
+MINOR = frozenset(cause.code for cause in (*delays.CAUSES, *history.CAUSES))
+"""Causes that never explain a failure, and that any other problem outranks."""
 
 
 def diagnose(evidence: Evidence) -> Diagnosis:
@@ -30,7 +33,9 @@ def diagnose(evidence: Evidence) -> Diagnosis:
     symptoms = [finding for finding in findings if finding.code in SYMPTOMS]
     findings = [finding for finding in findings if finding.code not in SYMPTOMS]
     findings = [finding for finding in findings if not nodes.is_consequence(evidence, finding)]
-    cause = _find_root_cause(evidence, findings) or next(iter(symptoms), None)
+    major = [finding for finding in findings if finding.code not in MINOR]
+    minor = [finding for finding in findings if finding.code in MINOR and evidence.succeeded]
+    cause = _find_root_cause(evidence, major) or next(iter(symptoms + minor), None)
     verdict = _get_verdict(evidence, cause)
     first = _find_first_broken(evidence, verdict, cause)
     others = [finding for finding in findings if finding is not cause]
@@ -48,6 +53,7 @@ def diagnose(evidence: Evidence) -> Diagnosis:
         took_s=evidence.took_s,
         tag=evidence.request.tag if evidence.request else "",
         tested=_get_tested(evidence),
+        recent_changes=describe_restarts(history.list_path_restarts(evidence)),
     )
 
 

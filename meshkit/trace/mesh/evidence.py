@@ -178,6 +178,7 @@ class PathEnd:
     wrong_target_port: str = ""
     consul: ConsulView | None = None
     pod: Pod | None = None
+    other_pods: tuple[Pod, ...] = ()
     sidecar: Proxy | None = None
     gateway: Proxy | None = None
     half_open: bool | None = None

@@ -16,6 +16,11 @@ def evaluate(evidence: Evidence, cause: Cause[Evidence]) -> tuple[Finding, ...]:
     return tuple(_create_finding(evidence, cause, detection) for detection in cause.detect(evidence))
 
 
+def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:
+    """Return whether a hop in a datacenter belongs to the source's end of the path."""
+    return datacenter == evidence.route.source.datacenter and hop not in AT_DESTINATION
+
+
 def _create_finding(evidence: Evidence, cause: Cause[Evidence], detection: Detection) -> Finding:
     datacenter = detection.datacenter or evidence.route.destination.datacenter
     hop = detection.hop or cause.hop
@@ -34,7 +39,7 @@ def _create_finding(evidence: Evidence, cause: Cause[Evidence], detection: Detec
 
 def _get_names(evidence: Evidence, datacenter: str, hop: Hop) -> dict[str, str]:
     route = evidence.route
-    is_source = datacenter == route.source.datacenter and hop not in AT_DESTINATION
+    is_source = is_at_source(evidence, datacenter, hop)
     side, service = (evidence.source, route.source) if is_source else (evidence.destination, route.destination)
     return {
         "consul": f"meshkit consul --datacenter {side.datacenter} --",

@@ -1,14 +1,17 @@
-"""Destinations of traces, and the socket tables of destination pods."""
+"""Destinations and headers of traces, and the socket tables of destination pods."""
 
 from contextlib import suppress
 
 from meshkit.errors import UsageError
+from meshkit.redaction.messages import forget_all
+from meshkit.trace.headers import parse_headers
 from meshkit.trace.plain.arguments import parse_destination
 from meshkit.trace.sockets import parse_sockets
 
 SEEDS = [
     b"https://shop.example:8443/a?b=c",
     b"[fd00::1]:80",
+    b"Accept: text/plain",
     b"eks/shop/backend:http",
     b"TcpExt: ListenOverflows\nTcpExt: 3\n sl local_address\n 0: 0100007F:1F90 00000000:0000 0A 0\n",
 ]
@@ -20,5 +23,8 @@ def read(data: bytes) -> None:
     text = data.decode(errors="replace")
     with suppress(UsageError):
         assert str(parse_destination(text)).isprintable()
+    with suppress(UsageError):
+        assert all(f"{name}{value}".expandtabs().isprintable() for name, value in parse_headers([text]))
+    forget_all()
     found = parse_sockets(text)
     assert not found or all(port < 1 << 16 for _, port in found.listeners)

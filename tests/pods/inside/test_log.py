@@ -13,11 +13,19 @@ from meshkit.expose import proxy_objects
 from meshkit.pods.inside import log
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.trace.exposed.collect import namespaces
+from meshkit.trace.exposed.collect import namespaces, requests
 from meshkit.trace.plain.collect import agent
 
 SECRET = "private-token"
-PROGRAMS = [AGENT, agent.PROGRAM, container.PROGRAM, namespaces.PROGRAM, proxy_objects.PROGRAM, transfers.PROGRAM]
+PROGRAMS = [
+    AGENT,
+    agent.PROGRAM,
+    container.PROGRAM,
+    namespaces.PROGRAM,
+    requests.PROGRAM,
+    proxy_objects.PROGRAM,
+    transfers.PROGRAM,
+]
 BROKEN_MODULE = """
 import sys, threading
 

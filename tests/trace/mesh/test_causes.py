@@ -13,6 +13,7 @@ from fakes.cases_between import CASES as BETWEEN
 from fakes.cases_envoy import CASES as OF_ENVOY
 from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
+from fakes.restarted_pods import create_restarted
 from meshkit.consul.envoy_proxy import EnvoyCluster
 from meshkit.model.nodes import LostNode
 from meshkit.trace.evidence import Pod
@@ -23,8 +24,20 @@ from meshkit.trace.mesh.evidence import ChainTarget, Measurement, Rule
 UNSEEN_SOCKETS = Pod("backend", "shop", "10.42.0.5", ready=True)
 PUBLIC_ALONE = {"public_listener:10.42.1.5:20000": ("10.42.1.5", 20000)}
 LOST = (LostNode("aks-2", "b", pods=("consul-server-1",)),)
+KILLED = replace(UNSEEN_SOCKETS, manifest=create_restarted())
+DELAYED = Measurement("ok", total_s=1.5)
 
 CASES = (
+    Case("recent_oom_kill", "service", lambda e: seen.with_destination(e, other_pods=(KILLED,)), "degraded"),
+    Case(
+        "consul_dns_slow", "lookup", lambda e: seen.with_measurements(replace(e, by_name=True), DNS=DELAYED), "degraded"
+    ),
+    Case(
+        "envoy_slow",
+        "source gateway",
+        lambda e: seen.with_measurements(seen.with_request(e, took_s=2), END_TO_END=DELAYED),
+        "degraded",
+    ),
     Case("node_lost", "control plane", lambda e: seen.with_destination(e, lost_nodes=LOST), "degraded"),
     Case(
         "node_lost",

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from meshkit.trace.cause import Cause
-from meshkit.trace.exposed.causes import application, capacity, proxies, renewal, route
+from meshkit.trace.exposed.causes import access, application, capacity, degradation, proxies, renewal, route
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*capacity.CAUSES, *renewal.CAUSES, *proxies.CAUSES)
 EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *PROXY_CAUSES,
     *route.CAUSES,
+    *access.CAUSES,
     *application.CAUSES,
+    *degradation.CAUSES,
     *proxies.SYMPTOMS,
 )

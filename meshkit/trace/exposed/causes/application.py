@@ -35,12 +35,24 @@ def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
 
 def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detections:
     path = evidence.path
-    found = [f"{at} ({why})" for at, why in _find_failures(evidence).items() if (why == REFUSED) == is_refused]
+    failures = {at: why for at, why in _find_failures(evidence).items() if (why == REFUSED) == is_refused}
+    found = [f"{at} ({why})" for at, why in failures.items()]
     if not (found or is_refused or evidence.connections) and NO_HOST in evidence.states:
         found = [f"{path.host}:{path.port.port}"]
     if found:
-        fix = "check the host's name and port, and that its firewall admits the cluster" if path.host else ""
-        yield Detection(f"the proxies in {path.server} can't connect to {', '.join(found)}", fix=fix)
+        text = f"the proxies in {path.server} can't connect to {', '.join(found)}"
+        fix = _get_host_fix(next(iter(failures.values()), "")) if path.host else ""
+        yield Detection(text + evidence.describe_affected(failures, evidence.connections), fix=fix)
+
+
+def _get_host_fix(failure: str) -> str:
+    if failure == REFUSED:
+        return "let the host accept connections on this port"
+    if failure == TIMED_OUT:
+        return "let the firewalls in front of the host admit the cluster"
+    if "name" in failure.lower():  # the errors of getaddrinfo(3)
+        return "correct the host's name, so that the cluster's DNS resolves it"
+    return "check the host's name and port, and that its firewall admits the cluster"
 
 
 def _is_reset(evidence: ExposedEvidence, reason: str) -> bool:
@@ -54,7 +66,8 @@ def _describe_application(evidence: ExposedEvidence) -> str:
 
 def _create_detection(evidence: ExposedEvidence, text: str) -> Detection:
     fix = "read the application's log on its host" if evidence.path.host else ""
-    return Detection(f"{_describe_application(evidence)} {text}", fix=fix)
+    affected = evidence.describe_affected(evidence.failed_directly, evidence.direct)
+    return Detection(f"{_describe_application(evidence)} {text}{affected}", fix=fix)
 
 
 @CAUSES.add(
@@ -105,7 +118,9 @@ def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str
     problem = problems.get(exposure.member)  # None if it was scaled away
     if problem or (problem is not None and NO_PODS in evidence.states):
         text = f"member {exposure.member} of Service {exposure.service} in {evidence.path.server}"
-        fix = "start its pod; if it waits for other members, set publishNotReadyAddresses in the Service"
+        fix = "start its pod"
+        if not evidence.publishes_unready:
+            fix += "; if it waits for other members, set publishNotReadyAddresses in the Service"
         yield Detection(f"{text}: {problem or NO_PODS}", fix=f"{fix}: {{kubectl}} get statefulsets,pods")
 
 
@@ -118,7 +133,9 @@ def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str
     "{kubectl} describe service {service}",
 )
 def _detect_refused(evidence: ExposedEvidence) -> Detections:
-    return _report_failures(evidence, is_refused=True)
+    exposure = evidence.path.exposure
+    if not evidence.destination.members.get(exposure.name, {}).get(exposure.member):  # application_no_pods reports it
+        yield from _report_failures(evidence, is_refused=True)
 
 
 @CAUSES.add(
@@ -180,7 +197,7 @@ def _detect_protocol(evidence: ExposedEvidence) -> Detections:
 def _detect_closed(evidence: ExposedEvidence) -> Detections:
     if _is_reset(evidence, "connection_termination"):
         protocol = evidence.path.port.protocol
-        yield _create_detection(evidence, f"closed the connection; check that the port's protocol is {protocol}")
+        yield _create_detection(evidence, f"closed the connection after a request with the protocol {protocol}")
 
 
 @CAUSES.add(
@@ -209,5 +226,9 @@ def _detect_slow(evidence: ExposedEvidence) -> Detections:
 )
 def _detect_errors(evidence: ExposedEvidence) -> Detections:
     answer = evidence.answer
+    failed = evidence.failed_directly
     if answer and not evidence.error and not evidence.is_elsewhere and answer["status"] >= SERVER_ERROR:
         yield _create_detection(evidence, f"returned HTTP status {answer['status']}")
+    elif evidence.succeeded and 0 < len(failed) < len(evidence.direct):
+        status = max(each["status"] for each in failed.values())
+        yield _create_detection(evidence, f"returned HTTP status {status}" if status else "sent no valid response")

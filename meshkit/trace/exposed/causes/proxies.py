@@ -11,7 +11,7 @@ from meshkit.trace.exposed.causes.renewal import describe_time_left, is_broken_b
 from meshkit.trace.exposed.evidence import ExposedEvidence
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
-APPLICATION_LOGS = "{kubectl} logs service/{service} --all-containers --tail 50"
+APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"
 NO_RESPONSE = "proxies_no_response"
 REQUESTS_FAILING = "requests_failing"
 OPTIONAL_TASKS = frozenset(
@@ -155,7 +155,7 @@ def _detect_unready(evidence: ExposedEvidence) -> Detections:
     "Envoy doesn't respond in a ready proxy of an exposure",
     symptom="the connections that reach this pod hang",
     evidence="the proxy's agent gets no response from Envoy's admin interface within 3 s",
-    fix="check the node's load. If the node is not overloaded, replace the pod: {kubectl} delete pod {pod} --now",
+    fix="replace the pod: {kubectl} delete pod {pod} --now",
     severity="suspected",
 )
 def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:

@@ -9,7 +9,6 @@ from meshkit.expose.proxy_objects import POD_LABELS, is_own
 from meshkit.kubernetes import get_value
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
-from meshkit.trace.mesh import catalog
 
 HEAL = "restore the objects of the Service's release: {heal}"
 
@@ -236,37 +235,3 @@ def _detect_missing_route(evidence: ExposedEvidence) -> Detections:
         yield Detection(
             f"the Consul catalog has the proxies of {side.place}, but gateway pod {', '.join(pods)} has no route there"
         )
-
-
-@CAUSES.add(
-    "exposure_denied",
-    "intentions deny connections between the proxies of two namespaces",
-    hop="destination sidecar",
-    symptom="requests get HTTP status 403, or go to another datacenter",
-    evidence="the intention in the destination's datacenter is missing or denies the connection",
-    fix="allow the connection: meshkit allow {source} {destination}",
-)
-def _detect_denied(evidence: ExposedEvidence) -> Detections:
-    path = evidence.path
-    entries = evidence.destination.intentions
-    if entries is None or not path.is_exposed:
-        return
-    rule = catalog.find_rule(entries, get_identity(path.caller), get_identity(path.server), allowed=None)
-    if rule is None:
-        yield Detection(f"no intention allows connections from {path.caller} to {path.server}")
-    elif rule.action == "deny":
-        yield Detection(f"the intention from {rule.source} to {rule.destination} denies {path.caller}")
-
-
-@CAUSES.add(
-    "jwt_required",
-    "the exposure requires a JWT",
-    hop="destination sidecar",
-    symptom="requests without a valid JWT get HTTP status 401",
-    evidence="the destination's proxy rejects the trace's request, which has no JWT",
-    fix="send a JWT in the Authorization header of your requests",
-    severity="note",
-)
-def _detect_jwt(evidence: ExposedEvidence) -> Detections:
-    if evidence.needs_jwt and (jwt := evidence.path.exposure.jwt):
-        yield Detection(f"requests need a JWT of {jwt.issuer}, so the request ended at the destination's proxy")

@@ -10,23 +10,25 @@ from typing import Any
 
 from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError, UsageError
-from meshkit.expose import proxy_status
-from meshkit.expose.pod.names import UNREACHABLE
+from meshkit.expose.pod.names import READY, UNREACHABLE
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Exposure
 from meshkit.trace.evidence import DataSource
 from meshkit.trace.exposed import egress, summary
+from meshkit.trace.exposed.causes.degradation import SLOW
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
 from meshkit.trace.exposed.causes.route import detect_wrong_import
-from meshkit.trace.exposed.collect import namespaces
+from meshkit.trace.exposed.collect import applications, namespaces, requests
 from meshkit.trace.exposed.collect.gateway_routes import read_routes
+from meshkit.trace.exposed.collect.requests import Request
 from meshkit.trace.exposed.evidence import REQUEST, ExposedEvidence, ExposedPath
 from meshkit.trace.exposed.findings import find_causes
 from meshkit.trace.hops import ServicePath, ServiceRef
+from meshkit.trace.mesh.causes.network import MAX_RTT_S
 from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups.table import conclude
 from meshkit.trace.result import Diagnosis
 
 STEP_S = 40.0
@@ -35,16 +37,19 @@ NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route"})
 Paths = Sequence[ExposedEvidence]
 
 
-def trace_ports(context: Context, paths: Sequence[ExposedPath], url_path: str) -> Paths:
+def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request) -> Paths:
     """Read the proxies of paths with the same source, send a request to each port, and examine failures."""
     found = _check_workload(context, _read(context, paths))
-    found = _send_requests(context, found, url_path)
+    found = _send_requests(context, found, request)
     if any(each.error.startswith(("client", "source")) for each in found):
         # The proxies may have noticed an outage only during the request.
         again = zip(found, _read(context, paths), strict=True)
         found = [replace(old, source=new.source, destination=new.destination) for old, new in again]
     found = _connect_to_imports(context, found)
     found = _read_gateways(context, found)
+    found = _read_pods(context, found)
+    found = _repeat_slow_requests(context, found, request)
+    found = _call_pods(context, found, request)
     return _trace_mesh(context, _connect_to_applications(context, found))
 
 
@@ -99,15 +104,78 @@ def _check_workload(context: Context, found: Paths) -> Paths:
     return [replace(each, blocking=egress.find_blocking(policies, labels, each.path.port.proxy_port)) for each in found]
 
 
-def _send_requests(context: Context, found: Paths, url_path: str) -> Paths:
+def _send_requests(context: Context, found: Paths, request: Request) -> Paths:
+    if request.headers:
+        unsent = MeshkitError("not sent, because the port passes as TCP; trace from a workload to a URL instead")
+        found = [_add_error(each, "headers", unsent) if each.path.port.protocol == "tcp" else each for each in found]
     calls = {
-        each.path.key: partial(proxy_status.send_request, context, each.path.caller, each.path.key, url_path)
+        each.path.key: partial(requests.call_import, context, each, request)
         for each in found
         if each.path.is_exposed and any(each.imports) and not any(detect_wrong_import(each))
     }
     return _add(
         found, REQUEST, calls, get_key=lambda path: path.key, store=lambda each, answer: replace(each, answer=answer)
     )
+
+
+def _read_pods(context: Context, found: Paths) -> Paths:
+    """Read the pods of the application and of the gateways."""
+    crossing = [each for each in found if each.path.crosses]
+    names = {side.place.datacenter for each in crossing for side, _ in each.sides}
+    # A team may have rights only in its own namespaces.
+    gateways, _ = call_all({name: partial(applications.read_gateway_pods, context, name) for name in names}, STEP_S)
+    calls = {
+        each.path: partial(applications.read_application, context, each)
+        for each in found
+        if each.path.is_exposed and not each.destination.error
+    }
+    return _add(
+        [replace(each, gateway_pods=gateways) if each.path.crosses else each for each in found],
+        "pods of the application",
+        calls,
+        get_key=lambda path: path,
+        store=lambda each, application: replace(each, application=application),
+    )
+
+
+def _repeat_slow_requests(context: Context, found: Paths, request: Request) -> Paths:
+    calls = {each.path.key: partial(requests.measure_import, context, each, request) for each in found if each.is_slow}
+    return _add(
+        found,
+        "phases of the slow request",
+        calls,
+        get_key=lambda path: path.key,
+        store=lambda each, answer: each if answer["error"] != each.error else replace(each, repeated=answer),
+    )
+
+
+def _call_pods(context: Context, found: Paths, request: Request) -> Paths:
+    """Send the request to each pod, to find the pods that fail and to time the application alone."""
+    calls = {
+        each.path: partial(requests.send, context, each.destination, request.format(each.path), addresses)
+        for each in found
+        if (addresses := each.application.addresses) and _can_call_pods(each) and (each.is_slow or _has_choice(each))
+    }
+    return _add(
+        found,
+        "answers of the application's pods",
+        calls,
+        get_key=lambda path: path,
+        store=lambda each, answers: replace(each, direct=answers),
+    )
+
+
+def _can_call_pods(evidence: ExposedEvidence) -> bool:
+    """Return whether the pods accept HTTP/1.1, and direct requests bypass no drain, intention or check of a JWT."""
+    path = evidence.path
+    is_admitted = evidence.answer and not (path.exposure.jwt and evidence.error) and evidence.states == {READY}
+    is_used = path.server.datacenter in evidence.receivers
+    return bool(path.port.protocol == "http" and evidence.destination.ready and is_admitted and is_used)
+
+
+def _has_choice(evidence: ExposedEvidence) -> bool:
+    """Return whether another request could reach another pod. A lost node already explains pods that fail."""
+    return len(evidence.application.addresses) > 1 and not evidence.destination.lost_nodes
 
 
 def _connect_to_imports(context: Context, found: Paths) -> Paths:
@@ -146,6 +214,8 @@ def _connect_to_applications(context: Context, found: Paths) -> Paths:
 def _has_application_answered(evidence: ExposedEvidence) -> bool:
     if not evidence.answer or (evidence.error and not evidence.refusal):
         return False
+    if _has_choice(evidence) and not evidence.refusal:
+        return bool(evidence.direct) and all("connect_s" in each for each in evidence.direct.values())
     return evidence.receivers == [evidence.path.server.datacenter]
 
 
@@ -170,15 +240,19 @@ def _trace_mesh(context: Context, found: Paths) -> Paths:
 
     def run(path: ExposedPath) -> Diagnosis:
         ends = (ServiceRef(each.datacenter, probe_service(each.datacenter)) for each in (path.caller, path.server))
-        return diagnose(Trace(context, ServicePath(*ends))())
+        return conclude(context, Trace(context, ServicePath(*ends))())
 
     calls = {
-        each.path.server: partial(run, each.path)
-        for each in found
-        if each.path.crosses and any(cause.code in NEED_MESH_TRACE for cause in find_causes(each))
+        each.path.server: partial(run, each.path) for each in found if each.path.crosses and _needs_mesh_trace(each)
     }
     name = "gateways and network"
     return _add(found, name, calls, get_key=lambda path: path.server, store=lambda each, mesh: replace(each, mesh=mesh))
+
+
+def _needs_mesh_trace(evidence: ExposedEvidence) -> bool:
+    findings = find_causes(evidence)
+    is_slow = any((each.code, each.hop) == (SLOW, "destination sidecar") for each in findings)
+    return is_slow or evidence.rtt_s > MAX_RTT_S or any(each.code in NEED_MESH_TRACE for each in findings)
 
 
 def _add(

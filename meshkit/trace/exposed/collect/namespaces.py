@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from time import monotonic
@@ -15,7 +15,7 @@ from meshkit.errors import MeshkitError, UsageError
 from meshkit.expose import headless, isolation, member_records, proxy_config, proxy_status
 from meshkit.expose.pod.names import PROXY, REFUSAL
 from meshkit.expose.pod.status import ProxyStatus
-from meshkit.expose.pod.view import View
+from meshkit.expose.pod.view import Json, View
 from meshkit.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
 from meshkit.federation import node_loss
 from meshkit.federation.context import Context
@@ -140,6 +140,13 @@ def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
 
 def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:
     """Connect to the first ready addresses of exported ports. Return the results by port and address."""
+    addresses = read_addresses(context, side, keys)
+    results = connect(context, side, {address for each in addresses.values() for address in each})
+    return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+
+
+def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
+    """Return the first ready addresses of exported ports as ``HOST:PORT``."""
     slices = context.kube[side.place.datacenter].list(
         "endpointslices.v1.discovery.k8s.io", side.place.namespace, selector="kubernetes.io/service-name"
     )
@@ -149,8 +156,7 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
         if each["key"] in keys:
             found = [(each["host"], each["port"])] if each["host"] else view.find_endpoints(each)
             addresses[each["key"]] = [f"{host}:{port}" for host, port in found[:MAX_ADDRESSES]]
-    results = connect(context, side, {address for each in addresses.values() for address in each})
-    return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+    return addresses
 
 
 @repeated
@@ -158,16 +164,30 @@ def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict
     """Open and close a connection from a ready proxy to each ``HOST:PORT``. Return the results by address."""
     if not addresses:
         return {}
+    results = run_program(context, side, PROGRAM, addresses, arguments=(CONNECTED, REFUSAL))
+    return {address: str(result) for address, result in results.items()}
+
+
+def run_program(  # noqa: PLR0913 - a program, its place and its input
+    context: Context,
+    side: Proxies,
+    program: Program,
+    addresses: Collection[str],
+    *,
+    arguments: Sequence[str] = (),
+    request: str = "",
+) -> Json:
+    """Run a program in a ready proxy, with the addresses and the request on stdin. Return its results by address."""
     kube = context.kube[side.place.datacenter]
     pod = side.ready[0]
-    namespace = side.place.namespace
-    results = (CONNECTED, REFUSAL)
-    with PROGRAM.execute(kube, *results, pod=pod, namespace=namespace, container=CONTROL_CONTAINER) as execution:
-        execution.send(json.dumps(sorted(addresses)).encode() + b"\n")
+    with program.execute(
+        kube, *arguments, pod=pod, namespace=side.place.namespace, container=CONTROL_CONTAINER
+    ) as execution:
+        execution.send(f"{json.dumps(sorted(addresses))}\n{json.dumps(request)}\n".encode())
         text = b"".join(execution.lines(monotonic() + CONNECT_S, lambda: False))
     try:
         found = json.loads(text)
-        return {address: str(found[address]) for address in addresses}
+        return {address: found[address] for address in addresses}
     except (ValueError, LookupError, TypeError) as error:
         raise MeshkitError(f"can't read the response of pod {pod}") from error
 

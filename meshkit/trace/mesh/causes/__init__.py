@@ -7,8 +7,10 @@ from meshkit.trace.mesh.causes import (
     clocks,
     config_entries,
     control_plane,
+    delays,
     failover,
     gateways,
+    history,
     intentions,
     lookup,
     network,
@@ -42,5 +44,7 @@ MESH_CAUSES: tuple[Cause[Evidence], ...] = (
     *replies.CAUSES,
     *service.CAUSES,
     *control_plane.CAUSES,
+    *delays.CAUSES,
+    *history.CAUSES,
     *replies.SYMPTOMS,
 )

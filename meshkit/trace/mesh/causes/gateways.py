@@ -196,8 +196,7 @@ def _detect_wrong_local_address(evidence: Evidence) -> Detections:
     "the selector of a mesh gateway's Service matches none of its pods",
     symptom="connections to the Service are refused, but connections to the pods succeed",
     evidence="the Service's selector differs from the labels of the gateway's pods",
-    fix="restore the Service with meshkit federate, or compare its selector with the pods' labels: "
-    "{kubectl} get service {service} -o yaml",
+    fix="restore the selector of Service {service}: meshkit federate",
 )
 def _detect_wrong_selector(evidence: Evidence) -> Detections:
     for side, hop in list_gateways(evidence):

@@ -195,9 +195,8 @@ def _detect_fault_injected(evidence: Evidence) -> Detections:
     hop="destination sidecar",
     symptom="the sidecar returns 401 or 403, or closes the connection (response flag UAEX). "
     "Requests with credentials may work",
-    evidence="a counter of the filter jwt_authn or ext_authz increased during the tagged request, "
-    "which has no credentials",
-    fix=f"trace a URL path that needs no credentials with --path, or check the authorization service in {EXTENSIONS}",
+    evidence="a counter of the filter jwt_authn or ext_authz increased during the tagged request",
+    fix=f"send credentials with --header. If that fails too, check the authorization service in {EXTENSIONS}",
 )
 def _detect_authorization_denied(evidence: Evidence) -> Detections:
     return _find_replies(evidence, "authorization_denied")

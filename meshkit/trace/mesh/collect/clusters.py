@@ -106,6 +106,7 @@ def parse_pod(found: Manifest) -> Pod:
         not_ready_reasons=(f"{node} doesn't respond",) if node else reasons,
         containers=envoy.list_containers(found),
         lost_node=node,
+        manifest=found,
     )
 
 

@@ -20,6 +20,7 @@ from meshkit.federation.dns import configuration
 from meshkit.fleet.concurrent_calls import call_all, call_each
 from meshkit.protocols.catalog import RISKS
 from meshkit.trace.evidence import DataSource, Pod
+from meshkit.trace.headers import Headers
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.mesh import components, measurement_keys, request_progress
 from meshkit.trace.mesh.collect import clusters, control_plane, measure, nodes, proxies, servers, tokens
@@ -78,12 +79,17 @@ class RequestProgress:
     proxies: dict[str, Proxy] = field(default_factory=dict)
     unavailable: Unavailable = field(default_factory=dict)
 
+    @property
+    def instances(self) -> tuple[Pod, ...]:
+        """The pods of the destination's instances other than the receiver."""
+        return tuple(pod for name, pod in self.pods.items() if pod and name.startswith(REPLICA))
+
     def select_receiver(self) -> None:
         """Make the instance that received the request the destination. Without such an instance, keep the first one."""
         names = [DESTINATION, *(name for name in self.pods if name.startswith(REPLICA))]
         name = max(names, key=lambda name: request_progress.rank_receiver(self.proxies.get(f"{name} sidecar")))
         if name != DESTINATION:
-            self.pods[DESTINATION] = self.pods[name]
+            self.pods |= {DESTINATION: self.pods[name], name: self.pods.get(DESTINATION)}
             self.proxies[f"{DESTINATION} sidecar"] = self.proxies[f"{name} sidecar"]
             for replaced in (DESTINATION_POD, f"{DESTINATION} sidecar"):
                 self.unavailable.pop(DataSource(replaced), None)
@@ -97,6 +103,7 @@ class Trace:
     route: ServicePath
     path: str = "/"
     by_name: bool = False
+    headers: Headers = field(default=(), repr=False)
     unavailable: Unavailable = field(default_factory=dict)
     probes: measure.RunProgress = field(default_factory=measure.RunProgress)
     sent: RequestProgress = field(default_factory=RequestProgress)
@@ -122,7 +129,7 @@ class Trace:
         view, missing = results.get(control_plane.PEERS, (source.consul, {}))
         self.unavailable |= missing
         source = self._add_request_data(replace(source, consul=view), sent, SOURCE)
-        destination = self._add_request_data(destination, sent, DESTINATION)
+        destination = self._add_request_data(replace(destination, other_pods=sent.instances), sent, DESTINATION)
         source, destination = self._make_handshakes(source, destination)
         evidence = Evidence(
             route=self.route,
@@ -250,9 +257,15 @@ class Trace:
             return None
         kube = self.context.kube[source.datacenter]
         try:
+            if protocol and self.headers:
+                self.sent.unavailable[DataSource("headers")] = MeshkitError(
+                    f"not sent, because the port is for {protocol}"
+                )
             if protocol:
                 return servers.ask(kube, source.pod, upstream.port, proxies.create_tag(), protocol)
-            return proxies.send_request(kube, source.pod, upstream, proxies.create_tag(), self.path)
+            return proxies.send_request(
+                kube, source.pod, upstream, proxies.create_tag(), self.path, headers=self.headers
+            )
         except (MeshkitError, OSError) as error:
             self.sent.unavailable[DataSource(TAGGED_REQUEST)] = MeshkitError(str(error))
             return None

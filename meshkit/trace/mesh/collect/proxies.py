@@ -17,9 +17,11 @@ from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.protocols import http1
+from meshkit.protocols.headers import override
 from meshkit.redaction.messages import shorten
 from meshkit.runtime.repeats import repeated
 from meshkit.trace.evidence import DataSource, Pod
+from meshkit.trace.headers import Headers
 from meshkit.trace.mesh.collect import servers
 from meshkit.trace.mesh.collect.control_plane import Unavailable
 from meshkit.trace.mesh.evidence import Ended, TaggedRequest, Upstream
@@ -131,15 +133,12 @@ def create_tag() -> str:
 
 
 @repeated
-def send_request(kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str) -> TaggedRequest:
+def send_request(  # noqa: PLR0913 - the sender and the parts of the request
+    kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str, *, headers: Headers = ()
+) -> TaggedRequest:
     """Send a GET request and return its result. Envoy closes the connection if Envoy can't forward the request."""
-    lines = (
-        f"GET {path} HTTP/1.1",
-        f"Host: {upstream.service}",
-        f"User-Agent: {tag}",
-        f"x-request-id: {tag}",
-        "Connection: close",
-    )
+    defaults = {"Host": upstream.service, "User-Agent": tag, "x-request-id": tag, "Connection": "close"}
+    lines = (f"GET {path} HTTP/1.1", *(f"{name}: {value}" for name, value in override(defaults.items(), headers)))
     payload = ("\r\n".join(lines) + "\r\n\r\n").encode()
     reply = kube.loopback_send(pod.name, pod.namespace, upstream.port, payload, REQUEST_TIMEOUT_S)
     head, body = _parse_start(reply.data)

@@ -76,8 +76,8 @@ def test_greeting_ends_connections_to_service(
 ) -> None:
     send = proxies.send_request
 
-    def greet(*arguments: Any) -> Any:
-        return servers.recognize(replace(send(*arguments), status=0), greeting)
+    def greet(*arguments: Any, **options: Any) -> Any:
+        return servers.recognize(replace(send(*arguments, **options), status=0), greeting)
 
     monkeypatch.setattr(proxies, "send_request", greet)
     seen = shop.trace()

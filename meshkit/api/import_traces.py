@@ -1,0 +1,104 @@
+"""Continue a trace that has reached an imported Service through the Service's exposure."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from meshkit.api import traces
+from meshkit.backends.base.kube import Kube
+from meshkit.errors import MeshkitError
+from meshkit.federation.caller import Caller
+from meshkit.federation.context import Context
+from meshkit.federation.desired import lookup
+from meshkit.kubernetes import kubectl
+from meshkit.runtime import hints
+from meshkit.trace.cause import fill_placeholders
+from meshkit.trace.exposed import continuation
+from meshkit.trace.exposed.causes.application import READ_LOGS
+from meshkit.trace.exposed.collect import imports
+from meshkit.trace.exposed.collect.ports import MAX_MEMBERS
+from meshkit.trace.exposed.collect.requests import Request
+from meshkit.trace.exposed.continuation import Handover
+from meshkit.trace.exposed.evidence import ExposedPath
+from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions
+from meshkit.trace.plain.collect.backends import CLUSTER_NAME
+from meshkit.trace.result import Diagnosis, PathService
+
+
+@dataclass(frozen=True)
+class Continuation:
+    """The arguments of a trace without a federation. ``clusters`` has a client for each of its contexts."""
+
+    caller: Caller
+    clusters: Mapping[str, Kube]
+    source: ObjectName
+    destination: Target | ObjectName
+    options: TraceOptions
+
+    def follow(self, near: Diagnosis) -> Diagnosis:
+        """Return the diagnosis of the whole path, which is ``near`` unless it leads to an imported Service."""
+        candidates = near.services or self._guess_deleted(near)
+        service = next((each for each in candidates if imports.is_import(self.clusters[each.context], each)), None)
+        if service is None:
+            return near
+        if self.options.via == "objects":
+            return self._stop(near, service, "--via objects sends no requests")
+        try:
+            choice = lookup.FederationChoice(lookup.find_common([service.context], ""))
+            with self.caller.connect(*choice.find(self.caller, partial=True)) as context:
+                return self._trace_exposure(context, near, service)
+        except MeshkitError as error:
+            return self._stop(near, service, error.message)
+
+    def _guess_deleted(self, near: Diagnosis) -> Iterator[PathService]:
+        """Yield the Services that a name would refer to if it resolved."""
+        target = self.destination
+        if near.first_broken != "dns" or not isinstance(target, Target):
+            return
+        first, _, rest = target.host.partition(".")
+        for member, name in (("", target.host), (first, rest)):
+            if parts := CLUSTER_NAME.fullmatch(name):
+                namespace = parts[2] or self.source.namespace
+                yield PathService(self.source.cluster, namespace, name=parts[1], port=target.port, member=member)
+
+    def _trace_exposure(self, context: Context, near: Diagnosis, service: PathService) -> Diagnosis:
+        paths = imports.find_paths(context.federation, service)
+        if not paths:
+            name = f"{_get_name(service)}:{service.port}"
+            raise MeshkitError(f"federation {context.federation.name} doesn't expose {name} to {service.context}")
+        known = {dc.name for dc in context.clusters}
+        traced = [each for each in paths if each.server.datacenter in known][:MAX_MEMBERS]
+        if not traced:
+            raise MeshkitError(f"your kubeconfig has no context for {paths[0].server.datacenter}")
+        url_path = self.destination.path if isinstance(self.destination, Target) else self.options.path
+        headers = self.options.headers if traced[0].port.protocol != "tcp" else ()
+        far = traces.trace_exposure(context, traced, Request(url_path, headers))
+        if len(traced) < len(paths):
+            why = f"a trace follows up to {MAX_MEMBERS} paths, to clusters in your kubeconfig"
+            far = replace(far, unavailable=(*far.unavailable, (f"{len(paths) - len(traced)} more paths", why)))
+        return continuation.join(near, far, _create_handover(context, service, traced))
+
+    def _stop(self, near: Diagnosis, service: PathService, reason: str) -> Diagnosis:
+        ports = imports.read_imports(self.clusters[service.context], service)
+        servers = " and ".join(sorted({name for each in ports for name in each["peers"]}))
+        command = f"meshkit trace {shlex.quote(str(self.source))} {shlex.quote(str(self.destination))}"
+        need = "requests" if self.options.via == "objects" else "access to the federation and the serving cluster"
+        fix = hints.complete(f"repeat the trace with {need}: {command}")
+        handover = Handover(service, servers=servers or "another cluster or namespace", fix=fix)
+        return continuation.stop_at_import(near, handover, reason)
+
+
+def _get_name(service: PathService) -> str:
+    return f"{service.member}.{service.name}" if service.member else service.name
+
+
+def _create_handover(context: Context, service: PathService, paths: Sequence[ExposedPath]) -> Handover:
+    path = paths[0]
+    command = kubectl(context.get_cluster(path.server.datacenter).context, path.server.namespace)
+    fix = fill_placeholders(READ_LOGS, {"kubectl": command, "application": path.application})
+    servers = " and ".join(sorted({str(each.server) for each in paths}))
+    return Handover(
+        service, servers, f"read the application's log on {path.host}" if path.host else hints.complete(fix)
+    )

@@ -1,0 +1,29 @@
+"""Read the pods behind an exposed port, and the pods of the mesh gateways on its path."""
+
+from __future__ import annotations
+
+from meshkit.backends.base.kube import Manifest
+from meshkit.consul.names import GATEWAY_SELECTOR
+from meshkit.federation.context import Context
+from meshkit.kubernetes import get_value
+from meshkit.trace.exposed.collect import namespaces
+from meshkit.trace.exposed.evidence import Application, ExposedEvidence
+from meshkit.trace.follow_ups.pods import list_pods
+
+
+def read_application(context: Context, evidence: ExposedEvidence) -> Application:
+    """Return the pods that the exposed Service selects, or the pod of one member."""
+    path = evidence.path
+    member = path.exposure.member
+    labels = get_value(evidence.service, "spec.selector") or {}
+    selector = ",".join(f"{key}={value}" for key, value in labels.items())
+    pods = list_pods(context.kube[path.server.datacenter], path.server.namespace, selector) if selector else []
+    return Application(
+        pods=[pod for pod in pods if not member or pod["spec"].get("hostname") == member],
+        addresses=namespaces.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
+    )
+
+
+def read_gateway_pods(context: Context, datacenter: str) -> list[Manifest]:
+    """Return the pods of a datacenter's mesh gateway."""
+    return list_pods(context.kube[datacenter], context.get_cluster(datacenter).namespace, GATEWAY_SELECTOR)

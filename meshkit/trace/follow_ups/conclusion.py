@@ -1,0 +1,56 @@
+"""Add the results of follow-ups to a diagnosis. A follow-up changes neither a code nor the verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from functools import partial
+
+from meshkit.errors import MeshkitError
+from meshkit.fleet.concurrent_calls import call_all
+from meshkit.runtime import hints
+from meshkit.trace.cause import Finding
+from meshkit.trace.result import Diagnosis
+
+TIMEOUT_S = 10.0
+
+
+@dataclass(frozen=True)
+class Conclusion:
+    """More evidence for a finding. ``fix`` replaces the general fix, and is empty if the evidence doesn't decide."""
+
+    text: str
+    fix: str = ""
+
+
+Step = Callable[[], Conclusion | None]
+
+
+def follow_up(diagnosis: Diagnosis, list_steps: Callable[[Finding], Iterable[Step]]) -> Diagnosis:
+    """Run the steps of the cause, the errors and the warnings. Each finding's steps end with the first fix."""
+    findings = [each for each in diagnosis.other_findings if each.severity in ("error", "warning")]
+    findings += [diagnosis.cause] if diagnosis.cause else []
+    results, errors = call_all({each: partial(_conclude, each, list_steps(each)) for each in findings}, TIMEOUT_S)
+    concluded = {old: new for old, (new, _) in results.items()}
+    errors |= {old: error for old, (_, error) in results.items() if error}
+    unavailable = {f"details of {finding.code}": error.message for finding, error in errors.items()}
+    return replace(
+        diagnosis,
+        cause=concluded.get(diagnosis.cause, diagnosis.cause) if diagnosis.cause else None,
+        other_findings=tuple(concluded.get(each, each) for each in diagnosis.other_findings),
+        unavailable=(*diagnosis.unavailable, *unavailable.items()),
+    )
+
+
+def _conclude(finding: Finding, steps: Iterable[Step]) -> tuple[Finding, MeshkitError | None]:
+    """Stop at a step that fails, because later steps rely on what it rules out."""
+    for step in steps:
+        try:
+            conclusion = step()
+        except MeshkitError as error:
+            return finding, error
+        if conclusion and conclusion.text:
+            finding = replace(finding, text=f"{finding.text}; {conclusion.text}")
+        if conclusion and conclusion.fix:
+            return replace(finding, fix=hints.complete(conclusion.fix)), None
+    return finding, None

@@ -1,0 +1,50 @@
+"""Define what the follow-ups of one finding examine."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from meshkit.backends.base.kube import Kube, Manifest
+from meshkit.consul.envoy_proxy import Proxy
+from meshkit.federation.context import Context
+from meshkit.trace.cause import Finding
+from meshkit.trace.evidence import list_manifests
+from meshkit.trace.mesh.causes.nodes import GATEWAY_HOPS
+from meshkit.trace.mesh.evidence import Evidence, PathEnd
+from meshkit.trace.mesh.findings import is_at_source
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A finding with the parts of the path that it concerns."""
+
+    context: Context
+    evidence: Evidence
+    finding: Finding
+
+    @property
+    def side(self) -> PathEnd:
+        """The end of the path."""
+        is_source = is_at_source(self.evidence, self.finding.datacenter, self.finding.hop)
+        return self.evidence.source if is_source else self.evidence.destination
+
+    @property
+    def kube(self) -> Kube:
+        """The client of that end's cluster."""
+        return self.context.kube[self.side.datacenter]
+
+    @property
+    def service(self) -> str:
+        """The name of that end's service."""
+        route = self.evidence.route
+        return (route.source if self.side is self.evidence.source else route.destination).service
+
+    @property
+    def pods(self) -> list[Manifest]:
+        """The pods at the finding's hop."""
+        return list_manifests(self.side.gateway_pods if self.finding.hop in GATEWAY_HOPS else [self.side.pod])
+
+    @property
+    def proxy(self) -> Proxy | None:
+        """The Envoy at the finding's hop."""
+        return self.side.gateway if self.finding.hop in GATEWAY_HOPS else self.side.sidecar

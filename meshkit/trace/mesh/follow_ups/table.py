@@ -1,0 +1,92 @@
+"""List the follow-ups of each cause, in the order in which they run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from meshkit.federation.context import Context
+from meshkit.trace.cause import Finding
+from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up
+from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.evidence import Evidence
+from meshkit.trace.mesh.follow_ups import configuration, connections, workloads
+from meshkit.trace.mesh.follow_ups.subject import Subject
+from meshkit.trace.result import Diagnosis
+
+Steps = Sequence[Callable[[Subject], Conclusion | None]]
+
+SERVICE: Steps = (workloads.explain_pod, workloads.quote_service)
+SERVERS: Steps = (workloads.explain_servers, partial(workloads.quote_servers, "raft|leader"))
+REPLICATION: Steps = (partial(workloads.quote_servers, "(?i)replicat"),)
+XDS: Steps = (workloads.explain_servers, connections.explain_xds, workloads.quote_envoy)
+OUTDATED_ENVOY: Steps = (*XDS, workloads.advise_resync)
+
+STEPS: dict[str, Steps] = {
+    "authorization_denied": (configuration.mention_customizations,),
+    "clock_skew": (workloads.name_node,),
+    "cluster_dns_down": (connections.explain_dns,),
+    "config_differs": REPLICATION,
+    "consul_dns_slow": (connections.explain_dns,),
+    "destination_not_registered": (configuration.suggest_service,),
+    "envoy_hangs": (workloads.advise_restart,),
+    "envoy_reply": (configuration.find_customizations,),
+    "envoy_slow": (workloads.explain_throttling,),
+    "fault_injected": (configuration.find_customizations,),
+    "gateway_critical": (workloads.explain_gateways,),
+    "gateway_degraded": (workloads.explain_gateways,),
+    "gateway_down": (workloads.explain_gateways,),
+    "gateway_no_route": XDS,
+    "gateway_not_known": (partial(workloads.quote_servers, "(?i)federation.state|gateway"),),
+    "gateway_partly_reachable": (connections.compare_gateways,),
+    "gateway_pod_unreachable": (connections.compare_gateways,),
+    "gateway_port_blocked": (connections.explain_source_ranges,),
+    "gateway_port_refused": (connections.explain_public_service,),
+    "gateway_unaddressed": (connections.explain_public_service,),
+    "gateway_unknown_service": OUTDATED_ENVOY,
+    "handshake_blocked": (connections.rule_out_mtu,),
+    "health_critical": (workloads.explain_pod,),
+    "instance_unreachable": (connections.compare_instances,),
+    "intention_not_applied": OUTDATED_ENVOY,
+    "intention_not_replicated": REPLICATION,
+    "intention_permissions": (configuration.list_permissions,),
+    "leaf_expired": OUTDATED_ENVOY,
+    "leaf_expiring": XDS,
+    "network_slow": (connections.rule_out_nodes,),
+    "no_endpoint": XDS,
+    "no_leader": SERVERS,
+    "packets_dropped": (connections.explain_dropped,),
+    "rate_limited": (configuration.find_customizations,),
+    "redirect_dead": (configuration.find_routing_entry,),
+    "replication_stopped": REPLICATION,
+    "roots_differ": (partial(workloads.quote_servers, r"(?i)intermediate|root|connect\.ca"),),
+    "route_missing": (configuration.find_customizations, configuration.find_routing_entry),
+    "servers_unreachable": SERVERS,
+    "service_address_dead": (connections.explain_kube_proxy,),
+    "service_closes": SERVICE,
+    "service_errors": (workloads.quote_service,),
+    "service_not_listening": SERVICE,
+    "service_refuses": SERVICE,
+    "service_slow": (workloads.quote_service, workloads.explain_throttling, workloads.advise_profiling),
+    "sidecar_down": (workloads.explain_pod,),
+    "sidecar_missing": (workloads.name_pod_without_sidecar,),
+    "sidecar_unreachable": (workloads.explain_pod, workloads.quote_envoy),
+    "source_not_registered": (configuration.suggest_service,),
+    "source_sidecar_missing": (workloads.name_pod_without_sidecar,),
+    "tls_differs": (configuration.find_tls_settings,),
+    "upstream_failed": (workloads.quote_envoy,),
+    "wrong_san": (workloads.name_registered_pod,),
+    "xds_disconnected": XDS,
+    "xds_never_configured": XDS,
+    "xds_rejected": (configuration.mention_customizations,),
+}
+
+
+def conclude(context: Context, evidence: Evidence) -> Diagnosis:
+    """Return the diagnosis of a path after the follow-ups of its findings."""
+
+    def list_steps(finding: Finding) -> list[Step]:
+        subject = Subject(context, evidence, finding)
+        return [partial(step, subject) for step in STEPS.get(finding.code, ()) if subject.side.reachable]
+
+    return follow_up(diagnose(evidence), list_steps)
