@@ -296,18 +296,21 @@ class Evidence:
     def is_refused_by_envoy(self) -> bool:
         """Whether an Envoy returned a 4xx status itself, because of a limit or a missing route.
 
-        In this case, the only instance of the service received nothing.
+        In this case, the only instance of the service received nothing. Without counters, the headers decide.
         """
         request = self.request
         proxy = self.destination.sidecar
-        if request is None or proxy is None or not self.destination.has_one_sidecar:
+        if request is None or not CLIENT_ERROR <= request.status < SERVER_ERROR:
+            return False
+        if proxy is None:
+            return request.is_forwarded is False and "server: envoy" in request.head
+        if not self.destination.has_one_sidecar:
             return False
         there = self.route.destination
         chain = self.source.chain
         targets = {(target.service, target.datacenter) for target in chain.targets} if chain else set()
         is_direct = targets <= {(there.service, there.datacenter)}
-        refused = CLIENT_ERROR <= request.status < SERVER_ERROR
-        return refused and is_direct and not proxy.growth("cluster.local_app.", "upstream_cx_rx_bytes_total")
+        return is_direct and not proxy.growth("cluster.local_app.", "upstream_cx_rx_bytes_total")
 
     @property
     def is_answered_by_other(self) -> bool:

@@ -308,6 +308,14 @@ def test_lost_node_explains_dropped_packets_until_kubernetes_notices(*, is_repor
     assert found.cause.code == code
 
 
+@pytest.mark.parametrize(("is_forwarded", "verdict"), [(False, "unknown"), (True, "healthy")])
+def test_own_response_of_unreadable_envoy_is_not_healthy(*, is_forwarded: bool, verdict: str) -> None:
+    unread = seen.with_destination(seen.with_source(healthy(), sidecar=None), sidecar=None)
+    refused = seen.with_request(unread, status=418, head="HTTP/1.1 418 server: envoy", is_forwarded=is_forwarded)
+
+    assert diagnose(refused).verdict == verdict
+
+
 def test_every_cause_has_a_case() -> None:
     notes = {cause.code for cause in MESH_CAUSES if cause.severity == "note"}
     assert {case.code for case in (*CASES, *BETWEEN, *OF_ENVOY)} | notes == {cause.code for cause in MESH_CAUSES}
