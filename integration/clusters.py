@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import sys
+import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -15,6 +17,7 @@ import preloaded
 import pytest
 
 from meshkit.consul.capabilities import Capability
+from meshkit.errors import UsageError
 from meshkit.lab import cluster, cluster_registry, images, toolchain
 from meshkit.lab.traffic import settings
 from meshkit.lab.waiting import wait_until
@@ -134,6 +137,26 @@ class Lab:
             timeout=LONGEST_S,
         )
         return _check(done, check=check)
+
+
+@contextmanager
+def open_lab(given: Sequence[str] | None, names: tuple[str, ...], *options: str) -> Iterator[Lab]:
+    """Yield the clusters that a benchmark's user has given, or else new ones with these options of ``lab up``."""
+    if given:
+        if not {"KUBECONFIG", "MESHKIT_STATE_DIR"} <= os.environ.keys():
+            raise UsageError("--clusters needs the variables KUBECONFIG and MESHKIT_STATE_DIR")
+        yield Lab(tuple(given), Path(os.environ["KUBECONFIG"]), Path(os.environ["MESHKIT_STATE_DIR"]))
+        return
+    with tempfile.TemporaryDirectory(prefix="meshkit-bench-") as folder:
+        lab = Lab(names, Path(folder, "kubeconfig"), Path(folder, "state"))
+        sys.stderr.write(f"starting {' and '.join(names)} with KUBECONFIG={lab.kubeconfig}\n")
+        for name in names:  # of a killed run
+            lab.meshkit("lab", "down", name, check=False)
+        try:
+            lab.meshkit("lab", "up", *names, *STRICT, *options)
+            yield lab
+        finally:
+            lab.meshkit("lab", "down", *names, check=False)
 
 
 def _check(done: subprocess.CompletedProcess[str], *, check: bool) -> subprocess.CompletedProcess[str]:

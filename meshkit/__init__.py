@@ -23,6 +23,7 @@ __all__ = [
     "MeshkitError",
     "NamespaceProxies",
     "NodeReport",
+    "Outage",
     "ProbeReport",
     "ProvisionResult",
     "ReleaseStatus",
@@ -46,6 +47,7 @@ _MODULES = {
     "model.federation": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
     "probes.nodes.node_report": "NodeReport",
+    "probes.outages.outage": "Outage",
     "probes.probe_report": "ProbeReport",
     "trace.result": "Diagnosis",
 }
@@ -63,6 +65,7 @@ if TYPE_CHECKING:
     from meshkit.model.federation import Candidate, FederationState
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
+    from meshkit.probes.outages.outage import Outage
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.trace.result import Diagnosis
 else:

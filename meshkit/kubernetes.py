@@ -19,6 +19,8 @@ MAX_LABEL = 63
 
 MANAGED = {"app.kubernetes.io/managed-by": "meshkit"}
 MANAGED_SELECTOR = "app.kubernetes.io/managed-by=meshkit"
+COMMAND_REASON = "MeshkitCommand"
+"""The reason of the events that record meshkit's commands."""
 
 
 def kubectl(context: str, namespace: str = "") -> str:

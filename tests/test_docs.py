@@ -171,7 +171,7 @@ def test_mesh_yaml_is_valid(text: str, tmp_path: Path) -> None:
 def test_probes_yaml_is_valid(text: str, tmp_path: Path) -> None:
     file = tmp_path / "probes.yaml"
     file.write_text(text)
-    assert len(probes.load(str(file), ["aks", "eks"])) > 1
+    assert len(probes.load(str(file), ["aks", "eks"]).entries) > 1
 
 
 def test_maturity_table_lists_every_platform() -> None:

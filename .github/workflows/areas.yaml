@@ -27,6 +27,7 @@ jobs:
           - --area deploy
           - --area gitops
           - --area probes
+          - --area outages
           - --area trace
           - --area trace-plain
           - --area nodes

@@ -35,6 +35,13 @@ nodes:
     enabled: true
     namespaces: [monitoring]
     serviceMonitor: {enabled: false, intervalSeconds: 30, labels: {}}
+# The webhook for notifications, and the namespaces whose changes the agent records. meshkit creates the Roles for these.
+#   webhook: {url: {secret: probe-webhook, key: url}, format: slack}
+#   nearby: {kube-system: all, shop: targets, default: nodes}
+outages: {}
+# Secrets in this namespace that the agent may read.
+secrets: []
+
 # The user's probes.yaml as JSON, for "meshkit probe schedule list".
 wanted: "[]"
 # Run jobs as root with NET_RAW, which path probes need.

@@ -1,14 +1,11 @@
 """Leave a federation alone with short certificates and random faults. scripts/bench-soak describes the run."""
 
-import os
-import tempfile
 import threading
 import time
 from contextlib import contextmanager
-from pathlib import Path
 
 from bench.command import say
-from clusters import PREFIX, STRICT, WORKER, Lab
+from clusters import PREFIX, WORKER, open_lab
 from federation.mesh import Mesh
 from unattended import plan, renewals, report, server_certificates
 from unattended.events import CALM, LAST, ROUGH
@@ -37,29 +34,11 @@ def measure(duration_s, seed, chosen=(), names=(), *, awaits_renewals=False):
     """Run the chosen steps, or else drawn ones, and return the figures. The duration excludes the installation."""
     random = plan.create_random(seed)
     steps = [plan.parse_step(text, random) for text in chosen]
-    with _open_lab(names) as lab:
+    with open_lab(names, NAMES, "--nodes=2") as lab:  # the lab can't stop a single node
         world = _install(lab, duration_s)
         with world.monitoring():
             world.wait_until_healthy()
             return Soak(world, duration_s, seed).run(steps, awaits_renewals=awaits_renewals)
-
-
-@contextmanager
-def _open_lab(names):
-    """Yield the user's clusters, or new ones. Each has two nodes, because the lab can't stop a single node."""
-    if names:
-        yield Lab(tuple(names), Path(os.environ["KUBECONFIG"]), Path(os.environ["MESHKIT_STATE_DIR"]))
-        return
-    with tempfile.TemporaryDirectory(prefix="meshkit-soak-") as folder:
-        lab = Lab(NAMES, Path(folder, "kubeconfig"), Path(folder, "state"))
-        say(f"starting {' and '.join(NAMES)} with KUBECONFIG={lab.kubeconfig}")
-        for name in NAMES:  # of a killed run
-            lab.meshkit("lab", "down", name, check=False)
-        try:
-            lab.meshkit("lab", "up", *NAMES, *STRICT, "--nodes=2")
-            yield lab
-        finally:
-            lab.meshkit("lab", "down", *NAMES, check=False)
 
 
 def _install(lab, duration_s):

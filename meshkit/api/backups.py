@@ -71,7 +71,7 @@ def restore(caller: Caller, backup: Backup, passphrase: bytes | None, name: str,
     )
     with (
         caller.connect(federation, state, all_of_them=True) as opened,
-        lock.held(defaults.resolve_defaults(opened)) as locked,
+        lock.held(defaults.resolve_defaults(opened), "recover" if context else "restore") as locked,
     ):
         restore_steps.use_certificates(locked, backup)
         results = runner.run(

@@ -24,7 +24,7 @@ def change(context: Context, *, enabled: bool, dry_run: bool) -> dict[str, str]:
 
     if dry_run:
         return context.each(plan)
-    with lock.held(context) as locked:
+    with lock.held(context, "dns") as locked:
         return locked.each(partial(forwarding.enable if enabled else forwarding.disable, locked))
 
 

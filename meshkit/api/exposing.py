@@ -171,7 +171,7 @@ def _store(context: Context, awaited: Collection[Place], *, dry_run: bool) -> Re
     if dry_run:
         return Result(context.federation, plan)
     step = replace(proxies.STEP, plan=lambda _: plan[0].changes, act=partial(proxies.act, awaited=awaited))
-    with lock.held(context) as locked:
+    with lock.held(context, "expose") as locked:
         shared_state.publish_everywhere(locked)
         return Result(context.federation, runner.run(locked, [step]))
 

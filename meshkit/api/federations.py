@@ -93,7 +93,11 @@ def _run(context: Context, shared: bytes | None) -> Result:
         # The lease is in the primary's cluster. These steps don't need it, because two runs can't conflict in them.
         with lock.held(context, with_lease=False) as locked:
             runner.run(locked, [step for step in STEPS if step.is_independent])
-    with lock.held(context) as held, leftovers.report_installation(context), node_loss.watch(held) as locked:
+    with (
+        lock.held(context, "federate") as held,
+        leftovers.report_installation(context),
+        node_loss.watch(held) as locked,
+    ):
         results = runner.run(locked, exposing.add_step(locked, STEPS))
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))

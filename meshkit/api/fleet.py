@@ -295,6 +295,26 @@ class Fleet:
                 ),
             )
 
+    def probe_results(
+        self,
+        *,
+        contexts: Sequence[str] = (),
+        tags: Mapping[str, str] | Sequence[str] = (),
+        namespace: str = "",
+        since: Duration = "24h",
+        expect: str | Sequence[str] = (),
+        slo: float | None = None,
+    ) -> ProbeReport:
+        """Return the results and the outages of scheduled probes, like ``meshkit probe results --no-mesh``."""
+        from meshkit.api import plain_schedules, probe_runs
+        from meshkit.probes.slo import parse_objective
+
+        with self._attend() as caller:
+            percent = parse_objective(slo)
+            choice = _choose_clusters(contexts, tags, namespace, tuple)
+            report = plain_schedules.read_results(caller, choice, since, as_texts(expect))
+            return probe_runs.evaluate_objective(report, percent)
+
     def probe_nodes(
         self,
         source: str | Sequence[str] = (),

@@ -321,10 +321,17 @@ class Mesh:
         with self._connect() as (caller, context):
             return probe_runs.delete_schedule(caller, context)
 
+    def send_test_notification(self) -> tuple[str, ...]:
+        """Send a test message to the schedule's webhook, and return the datacenters that have sent one."""
+        from meshkit.probes.control import webhooks
+
+        with self._connect() as (_, context):
+            return webhooks.send_test(context)
+
     def probe_results(
         self, *, since: Duration = "24h", expect: str | Sequence[str] = (), slo: float | None = None
     ) -> ProbeReport:
-        """Return the results of scheduled probes."""
+        """Return the results of scheduled probes, with their outages."""
         from meshkit.api import probe_runs
         from meshkit.probes.control import results
         from meshkit.probes.slo import parse_objective

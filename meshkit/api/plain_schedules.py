@@ -10,7 +10,6 @@ from functools import partial
 
 from meshkit.api import probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.compatibility.command_line import create_notifier
 from meshkit.config.duration import parse_option
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
@@ -24,7 +23,7 @@ from meshkit.fleet.lease import Lease
 from meshkit.fleet.session import AnySession
 from meshkit.model.deletions import Deletion
 from meshkit.probes.agent import responder
-from meshkit.probes.control import probe_agent, results, schedules
+from meshkit.probes.control import probe_agent, results, schedules, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.plain import installed_agents, routes, settings, stale_addresses
@@ -32,8 +31,7 @@ from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import LoadBalancers
 from meshkit.probes.plain.settings import AUTO, INTERNAL, PODS, PUBLIC, AgentSettings
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.specs import node_entries, probes
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 
 _COST = f"It opens port {responder.PORT}, and clouds charge for it. For other routes, use --via"
 ROUTE_TEXTS = {
@@ -48,11 +46,17 @@ ROUTE_TEXTS = {
 class SchedulePlan:
     """A checked schedule, with the agents' releases by cluster, and the kind of route to each destination."""
 
-    wanted: Sequence[ProbeSpec]
+    spec: ScheduleSpec
+    selection: str
     releases: Mapping[str, ReleaseSpec]
     via: Mapping[str, str]
     balancers: LoadBalancers
     deletions: Sequence[Deletion] = ()
+
+    @property
+    def wanted(self) -> Sequence[ProbeSpec]:
+        """The entries of the schedule."""
+        return self.spec.entries
 
 
 def plan_schedule(  # noqa: PLR0913 - the options of the command
@@ -62,8 +66,9 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     own = installed_agents.load_values(values) if values else None
     session = choice.connect_to_agents(caller).require_all()
     names = [each.name for each in session.clusters]
-    loaded = probes.load(file, names, create_notifier(caller.say)) if file else (probes.DEFAULT,)
-    wanted = [settings.adapt_spec(spec, names) for spec in node_entries.apply_by(loaded, by)]
+    loaded = probe_runs.load_schedule(caller, file, names, by)
+    wanted = [settings.adapt_spec(spec, names) for spec in loaded.entries]
+    loaded = replace(loaded, entries=wanted)
     node_schedules.require_permissions(session, wanted)
     releases = session.each(lambda cluster: installed_agents.create_release(session, cluster, wanted, own, given.image))
     if own:
@@ -79,13 +84,14 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     destinations = {destination for _, destination in settings.list_pairs(wanted, names)}
     via = session.each(choose, [each for each in session.clusters if each.name in destinations])
     sources = settings.list_sources(wanted, names)
+    webhooks.check(session, loaded.webhook, map(session.get_cluster, sources))
     deletions = schedules.list_deletions(session, [each for each in session.clusters if each.name not in sources])
     deletion_plans.show(caller.observe, deletions)
-    probe_runs.show_schedule(caller, wanted, names)
+    probe_runs.show_schedule(caller, loaded, names)
     caller.say(f"{', '.join(names)}: a probe agent runs in namespace {session.clusters[0].namespace}")
     for kind in sorted(set(via.values())):
         caller.say(f"{', '.join(name for name in via if via[name] == kind)}: {ROUTE_TEXTS[kind]}")
-    return SchedulePlan(wanted, releases, via, balancers, deletions)
+    return SchedulePlan(loaded, choice.options, releases, via, balancers, deletions)
 
 
 def install_schedule(caller: Caller, plan: SchedulePlan) -> None:
@@ -106,7 +112,8 @@ def install_schedule(caller: Caller, plan: SchedulePlan) -> None:
             values = installed_agents.create_schedule_values(cluster, plan.releases[cluster.name])
             hosts = {to: [(r.host, responder.PORT)] for (here, to), r in chosen.items() if here == cluster.name}
             nodes = node_schedules.create_values(plan.wanted, cluster.name, hosts, plan.releases[cluster.name].values)
-            release = schedules.create_release(cluster, plan.wanted, resolved, {**values, **nodes})
+            outages = schedules.create_outage_values(session, cluster, plan.spec, resolved, plan.selection)
+            release = schedules.create_release(cluster, plan.wanted, resolved, {**values, **nodes, **outages})
             schedules.install_release(session, cluster, release)
             if nodes:
                 node_schedules.wait_for_collector(session, schedules.TASK, cluster)
@@ -157,7 +164,12 @@ def delete_schedule(caller: Caller, choice: ClusterChoice, *, purge: bool = Fals
     return bool(session.clusters)
 
 
-def read_results(caller: Caller, choice: ClusterChoice, since: str, expect: Sequence[str] = ()) -> ProbeReport:
+def send_test(caller: Caller, choice: ClusterChoice) -> tuple[str, ...]:
+    """Send a test message to the schedule's webhook, and return the clusters that have sent one."""
+    return webhooks.send_test(choice.connect_to_agents(caller).require_all())
+
+
+def read_results(caller: Caller, choice: ClusterChoice, since: str | float, expect: Sequence[str] = ()) -> ProbeReport:
     """Return the results that are newer than the duration ``since``, also those of a deleted schedule."""
     since_s = parse_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
     conditions = probe_runs.parse_conditions(expect)

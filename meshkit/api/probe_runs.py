@@ -25,13 +25,13 @@ from meshkit.model.changes import Change, StepResult
 from meshkit.model.federation import Federation
 from meshkit.probes import expect as expectations
 from meshkit.probes import risks, slo
-from meshkit.probes.control import runs, schedules
+from meshkit.probes.control import nearby, runs, schedules, webhooks
 from meshkit.probes.expect import REFUSED, Condition, Verdict
 from meshkit.probes.layers import order
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
+from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec, ScheduleSpec
 from meshkit.probes.reasons import OK, REFUSALS
 from meshkit.probes.specs import node_entries, probes
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
@@ -126,28 +126,38 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
     """Show the schedule in a probes.yaml or the default one, ask for confirmation and install it."""
     found, state = choice.find(caller)
     names = tuple(dc.name for dc in found.datacenters)
-    loaded = probes.load(file, names, create_notifier(caller.say)) if file else (probes.DEFAULT,)
-    wanted = node_entries.apply_by(loaded, by)
+    loaded = load_schedule(caller, file, names, by)
+    wanted = loaded.entries
 
     def ask() -> None:
-        show_schedule(caller, wanted, names)
+        show_schedule(caller, loaded, names)
         if not dry_run:
             caller.confirm(f"run these probes in {', '.join(names)}?")
 
     with caller.connect(found, state) as context:
+        webhooks.check(context, loaded.webhook, [dc for dc in found.datacenters if loaded.has_source(dc.name)])
         deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
         began = time.monotonic()
         if not dry_run:
             with lock.held(context) as locked:
-                mesh_schedules.deploy_schedule(locked, wanted)
+                mesh_schedules.deploy_schedule(locked, loaded)
     changes = tuple(Change("replace", f"scheduled probe {spec.name}") for spec in wanted)
     return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
 
 
-def show_schedule(caller: Caller, wanted: Sequence[ProbeSpec], names: Sequence[str]) -> None:
+def load_schedule(caller: Caller, file: str, names: Sequence[str], by: str) -> ScheduleSpec:
+    """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
+    loaded = probes.load(file, names, create_notifier(caller.say)) if file else ScheduleSpec((probes.DEFAULT,))
+    return replace(loaded, entries=node_entries.apply_by(loaded.entries, by))
+
+
+def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> None:
     """Show the entries of a schedule, and the load of each cluster's agent."""
+    wanted = spec.entries
     caller.say(formatting.table(report.COLUMNS, report.get_rows(wanted)))
     caller.say(report.describe_load(wanted, names))
+    caller.say(nearby.describe(spec.nearby))
+    caller.say(report.describe_webhook(spec.webhook))
     for text in risks.describe_expected(wanted):
         caller.observe(Note(text))
     if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:

@@ -60,7 +60,7 @@ def leave(
 
     cleared = () if unreachable else leaving.datacenters
     deletion_plans.approve(context, deleted_data.list_deletions(context, cleared), ask)
-    with lock.held(context) as locked, leftovers.report_removal(context, cleared):
+    with lock.held(context, "leave") as locked, leftovers.report_removal(context, cleared):
         smaller = exposures.with_exposures(locked, kept)
         datacenter_removal.remove_from_federation(
             smaller, leaving, unreachable=unreachable, keep_secrets=keep_secrets, remove_users=proxies.remove_all

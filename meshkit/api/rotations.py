@@ -43,7 +43,9 @@ def rotate(  # noqa: PLR0913 - the options of the command
         return Result(context.federation, runner.run_dry(context, steps))
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")
     # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
-    with lock.held(context, with_lease=not if_due or teardown.has_primary(context, ())) as locked:
+    with lock.held(
+        context, f"rotate {' '.join(names)}".rstrip(), with_lease=not if_due or teardown.has_primary(context, ())
+    ) as locked:
         with catalog.report_unfinished(locked, names), node_loss.watch(locked) as watched:
             result = Result(context.federation, runner.run(watched, steps))
         problem = catalog.find_problem(locked, names)

@@ -41,7 +41,7 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
 
     deletion_plans.approve(context, deletions, ask)
     if not dry_run:
-        with lock.held(context) as locked:
+        with lock.held(context, "upgrade") as locked:
             if not force:
                 datacenter_upgrades.check_health(locked)
                 create.save_automatic_backup(locked)

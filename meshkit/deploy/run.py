@@ -16,6 +16,7 @@ from meshkit.deploy.records import Entry, Extent, Record
 from meshkit.deploy.site import Site
 from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.events import Finished, Started
+from meshkit.fleet import command_events
 from meshkit.fleet.cluster import PlainCluster
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.lease import TIME, Lease, get_operator
@@ -154,6 +155,9 @@ class Run:
                 knows_secrets = knows_secrets or self._remember_secrets(cluster.name)
 
         self._leases[cluster.name].require()
+        action = self.records[cluster.name].last.action
+        command = f"deploy {action} {self.name}" if action in ("rollback", "delete") else f"deploy for {self.name}"
+        command_events.record(self.session, command, records.PREFIX + self.name, [cluster])
         installs.start(cluster.name, work)
         try:
             readiness.wait(self.session, cluster, pending, jobs)

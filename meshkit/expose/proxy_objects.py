@@ -103,7 +103,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     """Yield all objects except the Secrets and the traffic rules. The NetworkPolicy precedes the pods."""
     create = partial(create_object, name=PROXY, namespace=place.namespace)
     called = [each for each in federation.exposures if place in each.callers]
-    yield create("NetworkPolicy", spec=_create_policy(place, called, _list_scrapers(dc)))
+    yield create("NetworkPolicy", spec=_create_policy(place, called, (*_list_scrapers(dc), dc.namespace)))
     yield create("ServiceAccount")
     yield create("Role", rules=proxy_account.create_rules())
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
@@ -115,6 +115,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     mesh_ports = [
         {"name": "mesh", "port": MESH_PORT},
         {"name": NEW_PORT_NAME, "port": MESH_PORT + 1, "targetPort": NEW_PORT_NAME},
+        {"name": "agent", "port": AGENT_PORT},
     ]
     yield create("Service", spec={"selector": POD_LABELS, "ports": mesh_ports})
     yield create_deployment(federation, dc, place)

@@ -20,6 +20,7 @@ from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.steps import Step
 from meshkit.model.changes import Change
 from meshkit.model.exposure import Exposure, Place
+from meshkit.probes.control import schedules
 
 MAX_WEIGHT = 10_000
 
@@ -67,7 +68,11 @@ class Steering:
         }
         wait = Change("await", "the end of open requests and TCP connections", self._datacenter)
         return (
-            self._create_step(replace(self._rules, drained=drained), f"no new requests go to {self._datacenter}"),
+            self._create_step(
+                f"drain {self._datacenter}",
+                replace(self._rules, drained=drained),
+                f"no new requests go to {self._datacenter}",
+            ),
             Step(
                 name="requests",
                 result="open requests have ended",
@@ -93,7 +98,7 @@ class Steering:
                     self._datacenter,
                 )
             )
-        return (self._create_step(rules, f"requests can go to {self._datacenter}"),)
+        return (self._create_step(f"undrain {self._datacenter}", rules, f"requests can go to {self._datacenter}"),)
 
     def shift(self, weights: Mapping[str, int]) -> Sequence[Step[Context]]:
         """Return the step that sets weights. Without weights, requests go to the nearest datacenter."""
@@ -109,7 +114,11 @@ class Steering:
         for name in filter(weights.get, self._rules.get_drained(self._name)):
             self._context.observe(Note(f"gets no requests until you run: meshkit undrain {name} {label}", name))
         changed = {name: each for name, each in {**self._rules.weights, self._name: dict(weights)}.items() if each}
-        return (self._create_step(replace(self._rules, weights=changed), f"requests go to {format_weights(weights)}"),)
+        return (
+            self._create_step(
+                f"shift {label}", replace(self._rules, weights=changed), f"requests go to {format_weights(weights)}"
+            ),
+        )
 
     def _is_last(self, exposure: Exposure, statuses: proxy_status.Statuses) -> bool:
         states = proxy_status.get_states(exposure, statuses)
@@ -118,19 +127,21 @@ class Steering:
         others = [name for name, state in states.items() if state == READY and name not in unusable]
         return not others and self._datacenter not in drained and states[self._datacenter] != NO_PODS
 
-    def _create_step(self, rules: Rules, result: str) -> Step[Context]:
+    def _create_step(self, command: str, rules: Rules, result: str) -> Step[Context]:
         names = ", ".join(map(self._label, self._exposed))
         change = Change("verify" if rules == self._rules else "update", f"traffic rules of {names}", why=result)
         return Step(
             name="rules",
             result=result,
             plan=lambda _: (change,),
-            act=lambda context: self._apply(context, rules),
+            act=lambda context: self._apply(context, rules, command),
             expected_s=1,
         )
 
-    def _apply(self, context: Context, rules: Rules) -> None:
+    def _apply(self, context: Context, rules: Rules, command: str) -> None:
         version = traffic_rules.write(context, self._copies, rules).version
+        if rules != self._rules:
+            schedules.record_command(context, command)
 
         def find_drained() -> str:
             statuses, _ = proxy_status.read_places(context, self._places)

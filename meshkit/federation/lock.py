@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,20 +14,23 @@ from meshkit.federation.context import Context
 from meshkit.federation.state.state_directory import create_conflict_error
 from meshkit.fleet.lease import Lease
 from meshkit.fleet.wrappers.composition import guard_consul
+from meshkit.probes.control import schedules
+
+RECORD_S = 120.0
 
 
 @contextmanager
-def held(context: Context, *, with_lease: bool = True) -> Iterator[Context]:
+def held(context: Context, command: str = "", *, with_lease: bool = True) -> Iterator[Context]:
     """Lock the federation. Yield a context that acquires the lease before its first write.
 
     Writes raise MeshkitError if another run holds the lease, or changed the federation after this run read it.
-    ``with_lease`` is False if the primary's cluster is unreachable.
+    ``with_lease`` is False if the primary's cluster is unreachable. Outages list the ``command`` if it writes.
     """
     with context.state.locked():
         if not with_lease:
             yield context
             return
-        lease = FederationLease(context)
+        lease = FederationLease(context, command)
         is_first_run = context.state.identity() is None
         try:
             yield replace(
@@ -47,11 +52,23 @@ class FederationLease(Lease):
 
     code = "federation_locked"
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, command: str = "") -> None:
         super().__init__(context, context.federation.primary, manifests.LEASE, f"federation {context.federation.name}")
         self._state = context.state
         # A run of this state directory that still holds the lease was killed, because this run has the file lock.
         self._last_holder = context.state.lease_holder()
+        self._command = command
+        self._recording = threading.Lock()
+        self._recorded_at = -math.inf
+
+    def require(self) -> None:
+        """Acquire or check the lease, and record the command before its first write and then from time to time."""
+        super().require()
+        with self._recording:
+            now = self._session.clock.monotonic()
+            if self._command and now - self._recorded_at >= RECORD_S:
+                self._recorded_at = now
+                schedules.record_command(self._session, self._command)
 
     def _record_holder(self) -> None:
         super()._record_holder()

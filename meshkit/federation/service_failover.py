@@ -24,6 +24,7 @@ from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter, ServiceFailover
+from meshkit.probes.control import schedules
 
 TASK = "failover"
 READ_S = 10.0
@@ -105,6 +106,8 @@ def write(context: Context, wanted: ServiceFailover) -> bool:
 
     changed = compare_and_set.rewrite(entries, add_service, [GLOBAL], kind=PROXY_DEFAULTS)
     changed = compare_and_set.rewrite(entries, set_targets, [service], kind=RESOLVER) or changed
+    if changed:
+        schedules.record_command(context, f"failover set {service}")
     _wait_for_replication(context, service, wanted)
     return changed
 
@@ -125,6 +128,7 @@ def remove(context: Context, service: str) -> bool:
 
     compare_and_set.rewrite(entries, remove_targets, [service], kind=RESOLVER)
     compare_and_set.rewrite(entries, remove_service, [GLOBAL], kind=PROXY_DEFAULTS)
+    schedules.record_command(context, f"failover delete {service}")
     _wait_for_replication(context, service, None)
     return True
 

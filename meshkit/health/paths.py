@@ -9,6 +9,7 @@ from typing import Any, Literal
 
 from meshkit.errors import NotFoundError, UnreachableError
 from meshkit.probes.agent.recent import COLUMNS, RecentSeries
+from meshkit.probes.control.sources import UNPARSABLE
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.probe import Series
 from meshkit.probes.summary import Summary
@@ -19,7 +20,6 @@ WORKING: tuple[State, ...] = ("ok", "slow", "lossy")
 MIN_FAILURES = 2
 """A path is down after this many consecutive failures, counted over all layers."""
 
-UNPARSABLE = "can't parse the response of the probe agent"
 
 MAX_LOSS = 0.01
 MIN_LOST = 2
@@ -94,6 +94,7 @@ class AgentResults:
     unmet: Sequence[Unmet] = ()
     waiting: Sequence[str] = ()
     """The entries whose CronJobs have no results yet."""
+    webhook_error: str = ""
 
     @property
     def count(self) -> int:
@@ -129,10 +130,11 @@ class AgentResults:
                 else:
                     others[series] = Measurement(**values)
             unmet = [_parse_unmet(source, each, behind_s) for each in document.get("unmet", ())]
+            webhook_error = str(document.get("webhook", {}).get("error", ""))
             waiting = list(map(str, document.get("waiting", ())))
         except (KeyError, TypeError, ValueError, AttributeError) as error:
             raise UnreachableError(UNPARSABLE, scope=source) from error
-        return cls(layers, others=others, unmet=unmet, waiting=waiting)
+        return cls(layers, others=others, unmet=unmet, waiting=waiting, webhook_error=webhook_error)
 
 
 def read_results(

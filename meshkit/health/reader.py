@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from http import HTTPStatus
-from typing import Any
 
 from meshkit.deploy import release_status
 from meshkit.deploy.release_status import Sighting
-from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.federation import drift, observe, placement
 from meshkit.federation.context import Context
 from meshkit.fleet.cluster import Cluster, PlainCluster
@@ -23,7 +20,6 @@ from meshkit.health.observation import Observation, Unreadable
 from meshkit.health.paths import AgentResults
 from meshkit.model.federation import Datacenter, DatacenterState, FederationState
 from meshkit.probes.control import schedules, sources
-from meshkit.probes.control.agent_names import AGENT_PORT
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.nodes import node_report
 from meshkit.probes.nodes.node_report import NodeReport
@@ -115,18 +111,6 @@ def has_schedule(session: AnySession, cluster: Cluster) -> bool:
     return schedules.read_config_map(session, cluster) is not None
 
 
-def read_agent_page(session: AnySession, cluster: Cluster, pod: str, path: str) -> Any:
-    """Return a JSON document from a probe agent."""
-    status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, path)
-    if status != HTTPStatus.OK:
-        kind = NotFoundError if status == HTTPStatus.NOT_FOUND else UnreachableError
-        raise kind(f"the probe agent returned HTTP status {status}", scope=cluster.name)
-    try:
-        return json.loads(body)
-    except ValueError as error:
-        raise UnreachableError(paths.UNPARSABLE, scope=cluster.name) from error
-
-
 def _read_state(context: Context) -> FederationState:
     return placement.add(context, observe.observe(context, drift.create_finder(context)))
 
@@ -147,7 +131,7 @@ def _read_workloads(session: AnySession, cluster: Cluster) -> Workloads:
 
 
 def _read_schedule(session: AnySession, cluster: Cluster) -> Workloads:
-    ask = partial(read_agent_page, session, cluster, sources.find_agent_pod(session, cluster))
+    ask = partial(sources.read_page, session, cluster, pod=sources.find_agent_pod(session, cluster))
     results = paths.read_results(cluster.name, ask, session.clock.now().timestamp())
     try:
         nodes = node_schedules.read_results(session, cluster)

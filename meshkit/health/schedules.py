@@ -19,6 +19,7 @@ from meshkit.probes.reasons import REASONS
 
 Paths = Mapping[tuple[str, str], Path]
 T = TypeVar("T")
+TEST = "repair the receiver or its Secret, then send a test message: meshkit probe schedule test"
 
 
 def _find_failing(observation: Observation) -> Iterator[Violation]:
@@ -76,6 +77,13 @@ def _find_waiting(observation: Observation) -> Iterator[Violation]:
             job = shlex.quote(f"mesh-probe-{name}")
             hint = f"wait for its CronJob, or start a job now: {{kubectl}} create job {job}-now --from=cronjob/{job}"
             yield Violation(source, f"probe {name} has no results yet", hint=hint, subject=source)
+
+
+def _find_unsent(observation: Observation) -> Iterator[Violation]:
+    hint = f"{TEST} {observation.selection}".rstrip()
+    for source, results in _select(observation.schedules, AgentResults).items():
+        if results.webhook_error:
+            yield Violation(source, f"notifications fail: {results.webhook_error}", hint=hint, subject=source)
 
 
 def _find_node_faults(observation: Observation) -> Iterator[Violation]:
@@ -197,6 +205,16 @@ CHECKS = (
         fact="each CronJob of the schedule has results",
         hint="wait for the first jobs. List the CronJobs with: {kubectl} get cronjobs",
         find_violations=_find_waiting,
+        needs="cluster",
+        on_failure="warn",
+        applies=_has_schedules,
+    ),
+    Check[Observation](
+        code="scheduled_notifications_failing",
+        category="probes",
+        fact="no notification has failed",
+        hint=TEST,
+        find_violations=_find_unsent,
         needs="cluster",
         on_failure="warn",
         applies=_has_schedules,

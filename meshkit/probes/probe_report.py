@@ -10,6 +10,7 @@ from typing import Literal
 
 from meshkit.probes.expect import REFUSED, Verdict, add_implied, imply_reachable
 from meshkit.probes.layers import Link, links, order
+from meshkit.probes.outages.outage import Outage, index_by_series
 from meshkit.probes.probe import Series
 from meshkit.probes.slo import Budget
 from meshkit.probes.summary import Summary, merge_summaries
@@ -55,6 +56,8 @@ class ProbeReport:
     intervals: Mapping[Series, float] = field(default_factory=dict)
     """Seconds between two probes or CronJobs of each scheduled series."""
     budgets: tuple[Budget, ...] = ()
+    outages: tuple[Outage, ...] = ()
+    """The outages of a schedule, oldest first."""
 
     def __post_init__(self) -> None:
         # Expectations are added in several steps, and a later one can allow the failures.
@@ -107,11 +110,23 @@ class ProbeReport:
         """Series that are refused as expected, so that their failures don't count as losses."""
         return frozenset(v.summary.series for v in self.verdicts if v.is_met and v.condition == REFUSED)
 
+    @cached_property
+    def outages_by_series(self) -> Mapping[Series, Sequence[Outage]]:
+        """The outages that have affected each series."""
+        return index_by_series(self.outages)
+
+    @cached_property
+    def down(self) -> frozenset[Series]:
+        """Series of a schedule that are down now."""
+        episodes = (each for outage in self.outages if outage.kind == "down" for each in outage.episodes)
+        return frozenset(each.series for each in episodes if not each.ended)
+
     @property
     def silent(self) -> tuple[Series, ...]:
-        """Series without expectations in which every probe failed. As in ping, such series count as failures."""
+        """Series without expectations that are down now, or in which every probe failed. They count as failures."""
         judged = {verdict.summary.series for verdict in self.verdicts}
-        return tuple(series for series, summary in self.summaries.items() if summary.is_down and series not in judged)
+        failing = (series for series, summary in self.summaries.items() if summary.is_down or series in self.down)
+        return tuple(series for series in failing if series not in judged)
 
     @cached_property
     def unmet(self) -> tuple[Verdict, ...]:

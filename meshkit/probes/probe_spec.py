@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from meshkit.probes.layers import LAYERS
+from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, Series
 
 LAYER_PROBES = "layers"
@@ -71,3 +72,16 @@ class ProbeSpec:
         return Probe(
             id=name, series=series, target=target, interval_s=self.every_s, timeout_s=self.timeout_s, expect=self.expect
         )
+
+
+@dataclass(frozen=True)
+class ScheduleSpec:
+    """The content of probes.yaml. ``nearby`` is None if meshkit chooses the namespaces whose changes agents record."""
+
+    entries: Sequence[ProbeSpec]
+    webhook: Webhook | None = None
+    nearby: Sequence[str] | None = None
+
+    def has_source(self, cluster: str) -> bool:
+        """Return whether an entry runs in a cluster."""
+        return any(not each.sources or cluster in each.sources for each in self.entries)

@@ -49,6 +49,11 @@ class Sample:
         """Sum of the durations of all phases in seconds."""
         return sum(self.phases.values())
 
+    @property
+    def age_s(self) -> float:
+        """Seconds since the start, including the phase in which the probe has failed."""
+        return self.total_s + (monotonic() - self.phase_began if self.phase else 0.0)
+
     def enter(self, phase: str) -> None:
         """End the current phase and start another. If a phase occurs several times, its durations are added up."""
         now = monotonic()

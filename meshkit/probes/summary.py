@@ -46,6 +46,8 @@ class Summary:
     last_latency_s: float | None = field(default=None, repr=False, compare=False)
     shared_answers: frozenset[str] | None = field(default=None, repr=False, compare=False)
     """The records that all answers contain, or None if the answers are equal. JSON doesn't contain them."""
+    started_at: float = field(default=0.0, repr=False, compare=False)
+    """The start of a single probe in Unix seconds. JSON doesn't contain it."""
 
     def add(self, sample: Sample) -> None:
         """Add a sample of this series."""

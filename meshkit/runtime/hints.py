@@ -12,7 +12,7 @@ FEDERATION_COMMANDS = (
     *("rotate", "render", "leave", "destroy", "support-bundle", "dns enable", "dns disable", "dns status"),
     *("intentions delete", "intentions", "failover set", "failover list", "failover delete", "failover"),
     *("probe run", "probe matrix", "probe watch", "probe results", "probe schedule list", "probe schedule delete"),
-    *("probe schedule", "backup create", "backup(?! inspect)", "ca export", "ca import"),
+    *("probe schedule test", "probe schedule", "backup create", "backup(?! inspect)", "ca export", "ca import"),
     *("expose create", "expose list", "expose delete", "expose verify", "expose proxies"),
     *("expose", "drain", "undrain", "shift", "traffic"),
 )

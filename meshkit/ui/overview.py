@@ -11,10 +11,15 @@ from typing import Any
 from meshkit.expose.flows import Flow
 from meshkit.health.paths import Path, State
 from meshkit.model.federation import FederationState, Problem
+from meshkit.probes.outages.grouping import find_outages
+from meshkit.probes.outages.outage import Outage
+from meshkit.probes.outages.records import Records
 from meshkit.report import status
 from meshkit.report.formatting import format_time
+from meshkit.report.probes import outages
 from meshkit.report.traffic import flow_as_json
 from meshkit.ui import links, releases
+from meshkit.ui.history import DAY_S
 from meshkit.ui.releases import Release
 from meshkit.ui.steady_ranks import SteadyRanks
 from meshkit.ui.verdict import evaluate_world
@@ -55,6 +60,12 @@ class Overview:
     def is_plain(self) -> bool:
         """Return whether the clusters are shown without a federation."""
         return bool(self.selection)
+
+    @cached_property
+    def outages(self) -> Sequence[Outage]:
+        """Return the outages of the last day, oldest first."""
+        records = [cluster.outages.value for cluster in self.clusters.values() if cluster.outages.value]
+        return find_outages(Records.join(records), self.now - DAY_S)
 
     @cached_property
     def broken(self) -> set[tuple[str, str]]:
@@ -133,6 +144,7 @@ def as_json(overview: Overview) -> dict[str, Any]:
             }
             for path in overview.paths.values()
         ],
+        "outages": outages.as_json(overview.outages, has_mesh=not overview.is_plain),
         "flows": [flow_as_json(flow) for flow in overview.flows],
         "releases": [
             {name: getattr(each, name) for name in ("name", "namespace", "cluster", "version", "state", "detail")}

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from meshkit.consul.config_entries import Intention
@@ -27,6 +27,9 @@ from meshkit.health.paths import AgentResults
 from meshkit.model.federation import DatacenterState
 from meshkit.probes.control import probe_agent, regions, sources
 from meshkit.probes.layers import LAYERS, MESH, NETWORK
+from meshkit.probes.outages.grouping import find_outages
+from meshkit.probes.outages.outage import index_by_series
+from meshkit.probes.outages.records import Records
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
@@ -36,6 +39,7 @@ from meshkit.ui.events import Event, parse_revision, parse_warning
 from meshkit.ui.exposures import read_exposures
 from meshkit.ui.history import DAY_S, History
 from meshkit.ui.nodes import NodeReader
+from meshkit.ui.outages import OutageReader
 from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
 from meshkit.ui.traffic import TrafficReader
 from meshkit.ui.world import World
@@ -58,6 +62,7 @@ MAX_NAMED_PROBES = 20
 
 JITTER = 0.1
 
+K = TypeVar("K")
 Parts = Sequence[tuple[str, float, Callable[[], Any]]]
 Store = Callable[[str, float, Callable[[], Any]], bool]
 """A function that reads and stores a part, and returns whether that worked."""
@@ -110,12 +115,13 @@ class ClusterWatcher:
             # The history of groups depends on the clusters' state. Reading the state can take 10 s, which must not
             # delay the results.
             nodes = "nodes", 2 * every.results_s, NodeReader(self._context, dc, self._world.now, every.state_s).read
+            outages = "outages", 2 * every.results_s, self._create_outage_reader(dc, DAY_S)
             threads: Sequence[Parts]
             if self._is_grouped:
-                threads = (latest, [state, history, nodes])
+                threads = (latest, [state, outages, history, nodes])
             else:
                 targets = "targets", every.history_s, partial(self._read_targets, dc)
-                threads = ([*latest, history, targets], [state, nodes])
+                threads = ([*latest, outages, history, targets], [state, nodes])
             for parts in (*threads, *self._list_more_threads(dc)):
                 self._start_thread(dc.name, partial(self._world.read, dc.name), parts)
 
@@ -150,7 +156,28 @@ class ClusterWatcher:
         found = {name: self._world.clusters[name].region for name in (source, destination)}
         floors = regions.get_min_rtts({name: region for name, region in found.items() if region})
         now = self._world.now()
-        return ProbeReport(self._world.federation.name, now - since_s, now, tuple(windows), floors=floors)
+        records = {name: each.outages.value or Records() for name, each in self._world.clusters.items()}
+        if since_s > DAY_S:
+            reads = {name: self._create_outage_reader(self._context.get_cluster(name), since_s) for name in found}
+            records |= call_all(reads, DETAILS_S)[0]
+        outages = find_outages(Records.join(list(records.values())), now - since_s)
+        own = tuple(each for each in outages if (source, destination) in each.paths)
+        return ProbeReport(self._world.federation.name, now - since_s, now, tuple(windows), floors=floors, outages=own)
+
+    def _create_outage_reader(self, dc: Cluster, period_s: float) -> Callable[[], Records]:
+        outages = OutageReader(self._context, dc, partial(self._ask_agent, dc), period_s)
+
+        def read() -> Records:
+            if self._has_no_agent(dc):
+                return Records()
+            return outages.read(self._world.now(), with_estimates=not self._is_grouped)
+
+        return read
+
+    def _create_histories(self, dc: Cluster, windows: Mapping[K, Sequence[Summary]]) -> dict[K, History]:
+        records = self._world.clusters[dc.name].outages.value or Records()
+        outages = index_by_series(find_outages(records, self._world.now() - DAY_S))
+        return {key: History.create(found, outages.get(found[0].series, ())) for key, found in windows.items() if found}
 
     def _start_thread(self, name: str, store: Store, parts: Parts) -> None:
         threading.Thread(target=self._repeat, args=(store, parts), name=f"watch {name}", daemon=True).start()
@@ -220,7 +247,7 @@ class ClusterWatcher:
             return self._read_group_history(dc, layer)
         for summary in self._read_windows(dc, DAY_S, probe=layer):
             windows[summary.series.destination].append(summary)
-        return {name: History.create(found) for name, found in windows.items()}
+        return self._create_histories(dc, windows)
 
     def _read_targets(self, dc: Cluster) -> Mapping[Series, History]:
         """Return the results of the last day for the probes that the user has named."""
@@ -230,17 +257,17 @@ class ClusterWatcher:
         for name in names[:MAX_NAMED_PROBES]:
             for summary in self._read_windows(dc, DAY_S, probe=name):
                 windows[replace(summary.series, source=dc.name)].append(summary)
-        return {series: History.create(found) for series, found in windows.items()}
+        return self._create_histories(dc, windows)
 
     def _read_group_history(self, dc: Cluster, layer: str) -> Mapping[str, History]:
-        """Return the history of the paths that represent a group, without windows, which would take 100 MB."""
+        """Return the history of the paths that represent a group."""
         end = self._world.now() + GROUPING_S
         while self._world.now() < end and not all(c.state.at or c.state.error for c in self._world.clusters.values()):
             if self._stopped.wait(1.0):
                 return {}
         names = choose_destinations(self._world.clusters, dc.name)
         found = {name: self._read_windows(dc, DAY_S, probe=layer, to=name) for name in names}
-        return {name: replace(History.create(windows), windows=()) for name, windows in found.items() if windows}
+        return self._create_histories(dc, found)
 
     def _read_windows(self, dc: Cluster, since_s: float, *, probe: str = "", to: str = "") -> list[Summary]:
         """Return an agent's results of the last ``since_s`` seconds, optionally of one probe or destination."""
@@ -253,12 +280,12 @@ class ClusterWatcher:
             # Agents with results format 0 ignore the query.
             return [w for w in windows if probe in ("", w.series.probe) and to in ("", w.series.destination)]
         except (KeyError, TypeError, ValueError, AttributeError) as error:
-            raise UnreachableError(paths.UNPARSABLE, scope=dc.name) from error
+            raise UnreachableError(sources.UNPARSABLE, scope=dc.name) from error
 
     def _ask_agent(self, dc: Cluster, path: str) -> Any:
         """Return a JSON document from the agent. Use the same pod until a request fails."""
         pod = self._pods.pop(dc.name, "") or sources.find_agent_pod(self._context, dc)
-        document = reader.read_agent_page(self._context, dc, pod, path)
+        document = sources.read_page(self._context, dc, path, pod)
         self._pods[dc.name] = pod
         return document
 

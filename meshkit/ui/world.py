@@ -16,6 +16,7 @@ from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.health.paths import AgentResults
 from meshkit.model.federation import Datacenter, DatacenterState, Federation
 from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.probes.outages.records import Records
 from meshkit.probes.probe import Series
 from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.ui.history import History
@@ -55,6 +56,7 @@ class Cluster:
     """The results of the last day by destination."""
     targets: Part[Mapping[Series, History]] = Part()
     """The results of the last day for the probes that the user has named."""
+    outages: Part[Records] = Part()
     drift: Part[tuple[str, ...]] = Part()
     traffic: Part[ClusterTraffic] = Part()
     releases: Part[Sequence[Sighting]] = Part()

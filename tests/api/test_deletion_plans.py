@@ -26,7 +26,7 @@ from meshkit.federation.rotation import catalog
 from meshkit.federation.state.secrets import GOSSIP
 from meshkit.fleet import clients, deletion_plans
 from meshkit.kubernetes import MANAGED
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.report import status
 
 CALLER = Caller(ignore, lambda _: None, bytes, None, 60)
@@ -156,13 +156,13 @@ def test_demo_removal_keeps_users_objects(mesh: FakeFederation) -> None:
 
 
 def test_schedule_names_release_of_cluster_without_probes(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), [ProbeSpec("links")])
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("links")]))
     context = mesh.context()
     one_way = [ProbeSpec("links", sources=("aks",))]
     with pytest.raises(MeshkitError, match="eks: refusing to delete Helm release mesh-probe-schedule"):
-        mesh_schedules.deploy_schedule(context, one_way)
+        mesh_schedules.deploy_schedule(context, ScheduleSpec(one_way))
     deletion_plans.approve(context, mesh_schedules.list_unused(context, one_way))
-    mesh_schedules.deploy_schedule(context, one_way)
+    mesh_schedules.deploy_schedule(context, ScheduleSpec(one_way))
     assert read_plan(mesh)[1:] == ["  eks: Helm release mesh-probe-schedule in namespace consul (can be undone)"]
 
 

@@ -110,7 +110,7 @@ def test_trace_has_old_fields_with_old_values() -> None:
 def test_old_key_of_probes_yaml_is_read(tmp_path: Path) -> None:
     path, notices = tmp_path / "probes.yaml", []
     path.write_text("probes:\n- name: a\n  ladder: [rpc]\n")
-    (spec,) = probes.load(path, ["aks", "eks"], lambda *names: notices.append(names))
+    (spec,) = probes.load(path, ["aks", "eks"], lambda *names: notices.append(names)).entries
     assert (spec.kind, spec.layers, notices) == ("layers", ("rpc",), [("the key ladder", "layers")])
     for wrong in ("ladder: [wrong]", "ladder: all\n  layers: all"):
         path.write_text(f"probes:\n- name: a\n  {wrong}\n")

@@ -287,7 +287,7 @@ class FakeWan:
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))
         text = found["data"]["probes.json"] if found else ""
         schedule = {"digest": hashlib.sha256(text.encode()).hexdigest()[:12] if text else "", "rejected": {}}
-        return 200, json.dumps({"ok": True, "schedule": schedule})
+        return 200, json.dumps({"ok": True, "schedule": schedule, "webhook": {}})
 
     def _mesh_path(self, source: str, target: str) -> bool:
         """Return whether both gateways are usable, in both directions of the link."""

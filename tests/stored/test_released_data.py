@@ -110,7 +110,8 @@ def test_federation_keeps_its_identity_and_secrets(mesh: FakeFederation, written
 def test_schedule_is_read_whole(mesh: FakeFederation) -> None:
     found = schedules.read_schedules(mesh.context())["aks"]
     assert [(e.name, e.kind, e.layers, e.every_s, e.expect) for e in found.wanted] == [
-        (e.name, e.kind, e.layers, e.every_s, e.expect) for e in probes.load(HERE / "probes.yaml", ["aks", "eks"])
+        (e.name, e.kind, e.layers, e.every_s, e.expect)
+        for e in probes.load(HERE / "probes.yaml", ["aks", "eks"]).entries
     ]
     item = mesh.clusters["aks"].get(Ref("ConfigMap", "mesh-probe-schedule", "consul"))
     assert item

@@ -29,7 +29,7 @@ from meshkit.probes.agent.schedule import ScheduleSource
 from meshkit.probes.agent.store import LABELS, SEGMENT, Store
 from meshkit.probes.control import schedules
 from meshkit.probes.probe import Series
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.summary import Summary
 
 CANARY = "canary-7d1e"
@@ -189,12 +189,12 @@ def test_unreadable_ca_key_is_not_overwritten(mesh: FakeFederation, change: dict
 
 def test_newer_schedule_is_refused(mesh: FakeFederation, tmp_path: Path) -> None:
     ref = Ref("ConfigMap", "mesh-probe-schedule", "consul")
-    mesh_schedules.deploy_schedule(mesh.context(), [ProbeSpec("links")])
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("links")]))
     mesh.clusters["eks"].patch(ref, NEWER)
     api: Any = Api(mesh.clusters["eks"].get(ref) or {})
     for use in (
         lambda: schedules.read_schedules(mesh.context()),
-        lambda: mesh_schedules.deploy_schedule(mesh.context(), [ProbeSpec("other")]),
+        lambda: mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("other")])),
         ScheduleSource(api, ref.name, tmp_path).read,
     ):
         with pytest.raises(MeshkitError, match="schedule format 2"):

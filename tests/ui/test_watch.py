@@ -43,7 +43,7 @@ def mesh() -> FakeFederation:
         row = [other, f"mesh-probe-{other}", "mesh", NOW, 60, 0, 0, 0.0, "", 0.07]
         recent = json.dumps({"now": NOW, "unhealthy": "", "columns": COLUMNS, "rows": [row]})
         results = json.dumps({"windows": [window.as_json() for window in create_windows(name, other, NOW, "mesh", 3)]})
-        answers = {"/recent": recent, "/results": results}
+        answers = {"/recent": recent, "/results": results, "/outages": "{}"}
         made.clusters[name].answer = lambda _pod, _port, path, found=answers: (200, found[path.partition("?")[0]])  # type: ignore[misc]
     return made
 
@@ -148,4 +148,4 @@ def test_groups_have_the_history_of_one_path(mesh: FakeFederation, monkeypatch: 
         threading.Event().wait(0.05)
     watcher.stop()
     (history,) = (world.clusters["aks"].history.value or {}).items()
-    assert (history[0], history[1].windows, history[1].chart is None) == ("eks", (), False)
+    assert (history[0], history[1].chart is None) == ("eks", False)

@@ -10,5 +10,5 @@ metadata:
     meshkit.dev/follows-gateways: "true"
     {{- end }}
 data:
-  probes.json: {{ dict "probes" .Values.probes "window_s" .Values.windowSeconds | toJson | quote }}
+  probes.json: {{ dict "probes" .Values.probes "window_s" .Values.windowSeconds "outages" .Values.outages | toJson | quote }}
   wanted.json: {{ .Values.wanted | quote }}

@@ -1,6 +1,6 @@
 {{- if .Values.agent.enabled }}
 # The agent may update its own ConfigMaps. meshkit creates them, because "create" can't be limited to names. Neither can
-# "list", which finds the results of an earlier pod. So the agent can read all ConfigMaps in this namespace, but no Secrets.
+# "list", which finds the results of an earlier pod. So the agent can read all ConfigMaps in this namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -21,7 +21,11 @@ rules:
       {{- range $place := until (int (max 2 (div (mul .Values.agent.results.segments 3) 4))) }}
       - {{ $.Release.Name }}-results-15m-{{ $place }}
       - {{ $.Release.Name }}-results-6h-{{ $place }}
+      - {{ $.Release.Name }}-results-outages-{{ $place }}
       {{- end }}
+      - {{ .Release.Name }}-results-changes-0
+      - {{ .Release.Name }}-results-changes-1
+      - {{ .Release.Name }}-results-ongoing-0
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]

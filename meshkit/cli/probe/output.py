@@ -73,7 +73,7 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
     """Return the report in an output format. A table can begin with a matrix, and leave out the table of series."""
     from meshkit.report import probes as report
     from meshkit.report.html.probes import as_html
-    from meshkit.report.probes import budgets
+    from meshkit.report.probes import budgets, outages
     from meshkit.report.probes.matrix import as_matrix
 
     if form == "json":
@@ -85,7 +85,9 @@ def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: b
     if form == "csv":
         return report.as_csv(outcome)
     series, *links = report.as_tables(outcome, links=True)
-    lines = list(as_matrix(outcome, shutil.get_terminal_size((120, 0)).columns)) if matrix else []
+    lines = list(
+        as_matrix(outcome, shutil.get_terminal_size((120, 0)).columns) if matrix else outages.list_lines(outcome)
+    )
     tables = [budgets.as_table(outcome)] if outcome.budgets else []
     if details:
         tables += [series, *links]

@@ -29,12 +29,14 @@ def results(
     report: ReportOptions,
     clusters: AnyClusters,
 ) -> None:
-    """Show the results of scheduled probes from all clusters. The command changes nothing.
+    """Show the outages and the results of scheduled probes from all clusters. The command changes nothing.
+
+    Each outage has its start and end, its paths, the lowest failing layer, and what changed nearby.
 
     The exit code is 1 if an expectation isn't met, or if a probe has failed and loss, refused or --slo doesn't allow
-    that. Without expectations, the exit code is 1 if a probe has failed every time between one source and one
-    destination. The exit code is 3 if a datacenter is unreachable. That datacenter's agents keep their results, so you
-    can read them later.
+    that. Without expectations, the exit code is 1 if a path is down now, or if a probe has failed every time between
+    one source and one destination. The exit code is 3 if a datacenter is unreachable. That datacenter's agents keep
+    their results, so you can read them later.
 
     --slo shows the availability, the remaining error budget and the time that wasn't measured. If the availability is
     below the objective, the exit code is 1.

@@ -70,6 +70,7 @@ def schedule(
       meshkit probe schedule --tag env=prod --values monitoring.yaml
       meshkit probe schedule --by node
       meshkit probe schedule list
+      meshkit probe schedule test
       meshkit probe schedule delete
 
     \b
@@ -89,6 +90,9 @@ def schedule(
           tcp: {host: db.internal.example, port: 5432}
           from: [eks]
           every: 5m
+      webhook:                       # optional: a message when an outage begins and ends
+        url: {secret: probe-webhook, key: url}
+        format: slack                # or alertmanager
     """
     if not call.invoked_subcommand:
         _install(options, clusters, agents)
@@ -146,6 +150,10 @@ def list_(*, clusters: AnyClusters, output: Output = "table") -> None:
         return
     merged = plan.merge_rows({name: one.wanted for name, one in found.items()})
     console.print_table((*plan.COLUMNS, "in"), [(*row, place) for row, place in merged])
+    for text in dict.fromkeys(
+        plan.describe_webhook(one.outages.webhook) for one in found.values() if one.outages.webhook
+    ):
+        typer.echo(text)
     if missing:
         noun = "clusters" if choice else "datacenters"
         typer.echo(f"{noun} that are unreachable or have no schedule: {', '.join(missing)}")
@@ -163,6 +171,25 @@ def _read_schedules(
             return schedules.read_schedules(connected.session), [each.name for each in connected.clusters]
     with clusters.open() as opened:
         return schedules.read_schedules(opened), [each.name for each in opened.clusters]
+
+
+@app.command(name="test")
+def send_test(*, clusters: AnyClusters) -> None:
+    """Send a test message to the schedule's webhook from each cluster.
+
+    \b
+    Examples:
+      meshkit probe schedule test
+      meshkit probe schedule test --tag env=prod
+    """
+    from meshkit.api import plain_schedules
+
+    if choice := clusters.find_plain():
+        with terminal.attend() as caller:
+            names = plain_schedules.send_test(caller, choice)
+    else:
+        names = clusters.mesh().send_test_notification()
+    typer.echo(f"the webhook accepted a test message from {', '.join(names)}")
 
 
 @app.command()

@@ -10,10 +10,10 @@ from http.client import HTTPException
 
 from meshkit.expose.pod import counters, health
 from meshkit.expose.pod.agent import Agent
-from meshkit.expose.pod.names import AGENT_PORT
+from meshkit.expose.pod.names import AGENT_PORT, READY, UNREACHABLE
 from meshkit.expose.pod.state import Snapshot
 from meshkit.expose.pod.status import ProxyStatus
-from meshkit.expose.pod.status_report import read_status
+from meshkit.expose.pod.status_report import describe_import, read_status
 from meshkit.expose.pod.trial_requests import send_request
 from meshkit.expose.pod.view import Json
 from meshkit.pods.inside import prometheus
@@ -30,7 +30,12 @@ class PageServer(Server):
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.drained = threading.Event()
-        public = {"/ready": self._get_ready, "/drained": self._wait_until_drained, "/metrics": self._get_metrics}
+        public = {
+            "/ready": self._get_ready,
+            "/drained": self._wait_until_drained,
+            "/metrics": self._get_metrics,
+            "/routes": self._get_routes,
+        }
         local = {"/status": self._get_status, "/traffic": self._get_traffic, "/request": self._send_request}
         super().__init__(("", AGENT_PORT), {path: partial(_call, each) for path, each in public.items()})
         self.local_pages = {path: partial(_call, each) for path, each in local.items()}
@@ -58,6 +63,17 @@ class PageServer(Server):
             view if view.config else snapshot.view, status, has_started=snapshot.has_started
         )
         return create_text_page(traffic + prometheus.format_metrics(gauges))
+
+    def _get_routes(self, _query: Query) -> Page:
+        """Return where each import's traffic goes. The mesh probe records that during outages."""
+        snapshot = self.agent.state.get()
+        routes = []
+        for port in snapshot.applied.view.imports:
+            destinations = describe_import(snapshot, port).items()
+            served_by = [name for name, each in destinations if each["weight"] and each["state"] == READY]
+            unreachable = [name for name, each in destinations if each["state"] == UNREACHABLE]
+            routes.append({"name": port["hostname"], "served_by": served_by, "unreachable": unreachable})
+        return create_json_page({"routes": routes})
 
     def _get_status(self, _query: Query) -> Page:
         return create_json_page(read_status(self.agent.state.get()))

@@ -17,6 +17,7 @@ from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
 from meshkit.model.federation import Datacenter
+from meshkit.probes.control import schedules
 
 TASK = "intentions"
 SERVICE = re.compile(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,62}[a-zA-Z0-9])?")
@@ -56,6 +57,7 @@ def write(context: Context, wanted: Intention) -> bool:
     editor = get_chart(context.federation).config_entries.describe_editing(context.federation, wanted.destination)
     changed = compare_and_set.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
+        schedules.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
         _note_unknown(context, consul, wanted)
 
     def wait(dc: Datacenter) -> None:
@@ -74,7 +76,10 @@ def remove(context: Context, source: str, destination: str) -> bool:
             hint="allow single services instead: meshkit allow SOURCE DESTINATION",
         )
     entries = stores.create_store(context)
-    return compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
+    existed = compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
+    if existed:
+        schedules.record_command(context, f"intentions delete {source} {destination}")
+    return existed
 
 
 def _add(entry: Manifest | None, wanted: Intention, editor: str) -> Manifest | None:

@@ -28,7 +28,7 @@ from meshkit.probes.control import probe_agent, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe import parse_probe
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 
 FOLLOWS_GATEWAYS = "meshkit.dev/follows-gateways"
 """The annotation of a schedule whose CronJobs and node collector read the gateways' current addresses."""
@@ -45,11 +45,13 @@ def list_unused(context: Context, wanted: Sequence[ProbeSpec]) -> list[Deletion]
         return []
 
 
-def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
+def deploy_schedule(context: Context, schedule: ScheduleSpec) -> None:
     """Install the schedule in all clusters and wait until the agents use it.
 
     An error in one cluster does not affect the other clusters. Run the command again to complete the schedule.
     """
+    wanted = schedule.entries
+    selection = f"--federation {context.federation.name}"
     node_schedules.require_permissions(context, wanted)
     view = discover_mesh(context) if any(spec.by for spec in wanted) else None
     resolved = targets.resolve_probes(context, wanted, view)
@@ -59,7 +61,8 @@ def deploy_schedule(context: Context, wanted: Sequence[ProbeSpec]) -> None:
     def install(dc: Datacenter) -> None:
         given = schedule_values(context.federation, dc, probe_agent.get_archive_name())
         nodes = node_schedules.create_values(wanted, dc.name, gateways, dc.probe)
-        release = schedules.create_release(dc, wanted, resolved, {**given, **nodes})
+        outages = schedules.create_outage_values(context, dc, schedule, resolved, selection)
+        release = schedules.create_release(dc, wanted, resolved, {**given, **nodes, **outages})
         schedules.read_config_map(context, dc)  # don't replace a schedule of a newer format
         holding = (
             temporary_intentions.replace_pairs(context, resolved.pairs, Owner(SCHEDULE))
@@ -143,7 +146,7 @@ def remove_schedule(context: Context) -> bool:
 
     def uninstall(dc: Datacenter) -> bool:
         there = context.helm(dc.name).release(SCHEDULE_RELEASE, dc.namespace) is not None
-        helm_releases.uninstall(context, dc, SCHEDULE_RELEASE)
+        schedules.uninstall(context, dc)
         if dc == primary:
             temporary_intentions.remove(context, SCHEDULE)
         return there

@@ -31,6 +31,7 @@ from meshkit.federation.removal import deleted_data, ownership
 from meshkit.fleet import namespaces
 from meshkit.kubernetes import MANAGED_SELECTOR, kubectl
 from meshkit.model.federation import Datacenter, Federation
+from meshkit.probes.control import schedules
 from meshkit.probes.control.agent_names import PROBES_OBJECTS
 
 TASK = "remove"
@@ -168,6 +169,7 @@ def _remove_datacenter(context: Context, dc: Datacenter) -> None:
         context.wait(TASK, dc.name, lambda: _describe_gitops_workloads(context, dc), hint=GITOPS_HINT)
     if forwarding_state.is_enabled(context, dc) and (commands := forwarding.disable(context, dc)):
         context.observe(Note(f"to remove the zone consul from the cluster's DNS server, run:\n{commands}", dc.name))
+    schedules.revoke_rights(context, dc)
     for release in deleted_data.RELEASES:
         context.observe(Progress(TASK, f"uninstalling Helm release {release}", dc.name))
         helm_releases.uninstall(context, dc, release, hooks=False)

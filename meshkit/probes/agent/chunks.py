@@ -6,7 +6,7 @@ import base64
 import gzip
 import json
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -26,6 +26,8 @@ In format 0, a chunk is a whole segment, which expands to at most 64 times 700,0
 DAMAGE = (ValueError, KeyError, TypeError, AttributeError, RecursionError)
 
 Json = dict[str, Any]
+Check = Callable[[Json], object]
+"""A function that raises one of ``DAMAGE`` for an invalid line."""
 
 
 @dataclass(eq=False, slots=True)
@@ -66,7 +68,7 @@ def _describe(summaries: Sequence[Json], data: bytes) -> Chunk:
     return Chunk(min(each.get("begin", 0.0) for each in summaries), max(map(get_end, summaries)), data)
 
 
-def read_results(item: Mapping[str, Any]) -> StoredResults:
+def read_results(item: Mapping[str, Any], check: Check = Summary.from_json) -> StoredResults:
     """Return all valid results in a ConfigMap."""
     try:
         formats.RESULTS.check_object(item, "ConfigMap")
@@ -76,7 +78,7 @@ def read_results(item: Mapping[str, Any]) -> StoredResults:
     is_whole = True
     try:
         for data, lines in _read_streams(base64.b64decode((item.get("binaryData") or {}).get(KEY, ""), validate=True)):
-            summaries = list(_parse_lines(lines))
+            summaries = list(_parse_lines(lines, check))
             is_valid = bool(data) and len(summaries) == len(lines)
             is_whole &= is_valid
             if summaries:
@@ -97,11 +99,11 @@ def _read_streams(content: bytes) -> Iterator[tuple[bytes, list[bytes]]]:
         content = stream.unused_data
 
 
-def _parse_lines(lines: Sequence[bytes]) -> Iterator[Json]:
+def _parse_lines(lines: Sequence[bytes], check: Check) -> Iterator[Json]:
     for line in lines:
         with suppress(*DAMAGE):
             summary = json.loads(line)
-            Summary.from_json(summary)
+            check(summary)
             yield summary
 
 

@@ -1,4 +1,4 @@
-"""Read and write the agent's ConfigMaps."""
+"""Read and write the agent's ConfigMaps, and read the other objects that it needs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ class ConfigMapClient:
                 hint="run the agent in a pod, or set kubernetes.server",
             )
         self._client = ApiClient(server, settings.service_account)
-        self._path = f"/api/v1/namespaces/{quote(settings.namespace, safe='')}/configmaps"
+        self._namespace = f"/api/v1/namespaces/{quote(settings.namespace, safe='')}"
+        self._path = f"{self._namespace}/configmaps"
 
     def get(self, name: str) -> Object:
         """Return a ConfigMap."""
@@ -47,6 +48,14 @@ class ConfigMapClient:
         if "resourceVersion" not in item["metadata"]:
             return self._request("POST", self._path, item)
         return self._request("PUT", f"{self._path}/{quote(item['metadata']['name'], safe='')}", item)
+
+    def read_secret(self, name: str) -> Object:
+        """Return a Secret. The agent may read only those that the schedule's Role names."""
+        return self.read_path(f"{self._namespace}/secrets/{quote(name, safe='')}")
+
+    def read_path(self, path: str) -> Object:
+        """Return the object or the list at any path of the API."""
+        return self._request("GET", path)
 
     def _request(self, method: str, path: str, item: Object | None = None) -> Object:
         with convert_errors():

@@ -1,7 +1,7 @@
 """Run an agent in a cluster.
 
 A child process runs the probes, and a thread adds the results to the open window and the metrics. Periodic tasks update
-the schedule, the certificate and the results of peers and CronJobs, and store and export results.
+the schedule, the certificate and the results of peers and CronJobs, record outages, and store and export results.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from meshkit.pods.inside.log import log_event
 from meshkit.pods.inside.prometheus import MetricFamily
 from meshkit.probes.agent import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
+from meshkit.probes.agent.expectations import ExpectationState
 from meshkit.probes.agent.expected_exposures import ExpectedExposures
 from meshkit.probes.agent.history import History
 from meshkit.probes.agent.job_results import JobSource
 from meshkit.probes.agent.live_results import LiveResults
 from meshkit.probes.agent.metrics import add_old_metrics
 from meshkit.probes.agent.open_window import OpenWindow
+from meshkit.probes.agent.outages.tasks import OFTEN_S, TICK_S, OutageTasks
 from meshkit.probes.agent.peer_results import PeerResults
 from meshkit.probes.agent.periodic_tasks import PeriodicTask
 from meshkit.probes.agent.prober import Prober
@@ -52,6 +54,7 @@ class AgentDaemon:
         api = ConfigMapClient(settings.kubernetes)
         self.store = History(settings.kubernetes, api)
         self.live = LiveResults(settings.source)
+        self.outages = OutageTasks(settings, api)
         self.unavailable_peers: dict[str, str] = {}
         self.identity_not_after: float | None = None
         self.last_window: Sequence[Summary] = ()
@@ -70,10 +73,15 @@ class AgentDaemon:
             "schedule": (self._read_schedule, settings.kubernetes.schedule_s),
             "jobs": (self._read_jobs, RETRY_S),
             "flush": (self._store_results, RETRY_S),
+            "outages": (self._record_outages, OFTEN_S),
+            "outage_flush": (self.outages.save, OFTEN_S),
+            "changes": (self.outages.read_changes, RETRY_S),
+            "webhook": (self.outages.notify, RETRY_S),
         }
         if settings.identity:
             work["identity"] = self._renew_certificate, RETRY_S
             work["exposures"] = self._exposures.read, RETRY_S
+            work["effects"] = lambda: self.outages.read_effects(self._exposures.namespaces), RETRY_S
         if settings.peers or settings.respond is not None:
             work["peers"] = self._fetch_peer_results, settings.peers_s
         if settings.otlp.endpoint:
@@ -146,7 +154,18 @@ class AgentDaemon:
         with self.lock:
             current = [summary for summary in results if self.schedule.has_same_probes(summary.series, origin)]
             self.live.add(current)
+            self.outages.add(current)
             self.window.add(current)
+
+    def _record_outages(self) -> float:
+        """Evaluate the new results. Wait for the schedule and the jobs, because unknown series would end outages."""
+        if not (self.tasks["schedule"].has_run and self.tasks["jobs"].has_run):
+            return TICK_S / 10
+        return self.outages.record(self.schedule, self.live.jobs, self._list_states)
+
+    def _list_states(self) -> list[ExpectationState]:
+        with self.lock:
+            return self.live.list_states(time())
 
     def _close_window(self) -> None:
         with self.lock:
@@ -170,6 +189,8 @@ class AgentDaemon:
         self._close_window()
         try:
             self.store.flush()
+            self._record_outages()
+            self.outages.save(is_last=True)
         except MeshkitError as error:
             log_event("flush_failed", error=error.message)
 

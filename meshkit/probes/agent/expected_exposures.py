@@ -41,6 +41,11 @@ class ExpectedExposures:
             raise MeshkitError(f"ConfigMap {INDEX} is damaged") from error
         return INTERVAL_S
 
+    @property
+    def namespaces(self) -> list[str]:
+        """The namespaces that call exposures."""
+        return sorted({dict(labels)["src_namespace"] for labels in self._labels})
+
     def create_family(self) -> MetricFamily:
         """Return the metric."""
         text = "1 for each exposure that a namespace calls."

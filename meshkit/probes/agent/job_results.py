@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -20,6 +21,8 @@ from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import CRON_INTERVALS_S
 from meshkit.probes.summary import Summary
 
+KEPT_JOBS = 12
+"""The number of jobs whose outages an agent can record after its own downtime."""
 MISSED_JOBS = 2
 GRACE_S = 300.0
 """Seconds that a job may take to start and to run, before it counts as missed."""
@@ -43,6 +46,7 @@ class Job:
         self.expectations = {
             series: SeriesExpectations(series, texts, is_job=True) for series, texts in schedule.expected.items()
         }
+        self.latest = {series: deque[Summary](maxlen=KEPT_JOBS) for series in schedule.series}
         self._measured_at: dict[Series, float] = {}
         begin = job_versions.find_begin(item, self.digest)
         for summary in map(Summary.from_json, read_results(item).summaries):
@@ -51,6 +55,7 @@ class Job:
 
     def _add(self, summary: Summary) -> None:
         series = summary.series
+        self.latest[series].append(summary)
         self.recent.add([summary])
         self.metrics[series].update_gauges(summary)
         if series in self.schedule.mesh_series:

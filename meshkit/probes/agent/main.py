@@ -38,6 +38,8 @@ def _parser() -> argparse.ArgumentParser:
     job = commands.add_parser("job", help="run the probes of a CronJob and store the results")
     job.add_argument("--config", type=Path, required=True, help="path of the job's JSON file")
     job.add_argument("--name", required=True, help="name of the job, which becomes part of the ConfigMap's name")
+    notify = commands.add_parser("notify", help="send a test message to the schedule's webhook, after a line on stdin")
+    notify.add_argument("--config", type=Path, required=True, help="path of agent.json")
     respond = commands.add_parser("respond", help="answer the probes of other clusters, in a temporary pod")
     respond.add_argument("--name", required=True, help="name of this cluster")
     node = commands.add_parser("node", help="send and answer the probes of one node")
@@ -48,7 +50,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _run(arguments: argparse.Namespace) -> int:
+def _run(arguments: argparse.Namespace) -> int:  # noqa: PLR0911 - one for each command
     """Run a command. Import only the modules that it needs, so that the process that runs the probes stays small."""
     if arguments.command == "run":
         from meshkit.probes.agent import run  # noqa: PLC0415
@@ -69,6 +71,10 @@ def _run(arguments: argparse.Namespace) -> int:
         return node_collector.serve(arguments.config)
     from meshkit.probes.agent import config  # noqa: PLC0415
 
+    if arguments.command == "notify":
+        from meshkit.probes.agent.outages import trial  # noqa: PLC0415
+
+        return trial.run(config.load_config(arguments.config, config.Config))
     if arguments.command == "job":
         from meshkit.probes.agent import job  # noqa: PLC0415
 

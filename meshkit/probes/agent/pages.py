@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from time import time
+from typing import Any
 
 from meshkit.compatibility.documents import add_old_fields
 from meshkit.pods.inside import prometheus
@@ -19,6 +20,7 @@ from meshkit.pods.inside.errors import QueryError
 from meshkit.pods.inside.log import log_event
 from meshkit.pods.inside.server import Page, Server, create_json_page, create_server, create_text_page
 from meshkit.probes.agent import peer_results, responder
+from meshkit.probes.agent.chunks import get_end
 from meshkit.probes.agent.config import Config
 from meshkit.probes.agent.daemon import AgentDaemon
 from meshkit.probes.agent.periodic_tasks import lower_priority
@@ -38,6 +40,7 @@ def serve(settings: Config) -> int:
     by_path = {
         "/metrics": pages.metrics,
         "/results": pages.results,
+        "/outages": pages.outages,
         "/recent": pages.recent,
         "/view": pages.view,
         "/health": pages.health,
@@ -104,6 +107,22 @@ class Pages:
         wanted = {key: query[name] for name, key in (("to", "destination"), ("probe", "probe")) if name in query}
         return Page(HTTPStatus.OK, "application/json", self._results(since, wanted))
 
+    def outages(self, query: Mapping[str, str]) -> Page:
+        """Return the records of the outages after ``since``. A starting agent has none yet.
+
+        ``recorded_since`` is 0 unless the period has earlier results without records.
+        """
+        since = _parse_since(query.get("since", "0"))
+        agent = self._agent
+        page = agent.outages.create_page(since)
+        if page is None:
+            return create_json_page({"source": self._source})
+        oldest = next(agent.store.since(since, time()), None)
+        if not agent.live.jobs and (oldest is None or get_end(oldest) > page["recorded_since"]):
+            page["recorded_since"] = 0.0
+        page |= {"webhook": self._describe_webhook(), "storage_error": agent.tasks["outage_flush"].failure}
+        return create_json_page({"source": self._source, **page})
+
     def recent(self, _query: Mapping[str, str], *, conceal: bool = False) -> Page:
         """Return the last results of each series as rows. ``conceal`` leaves only what other agents need.
 
@@ -123,6 +142,7 @@ class Pages:
                     "unmet": [state.as_json() for state in live.list_states(now) if not state.is_met],
                     "tolerated": [(each.destination, each.service, each.probe) for each in live.list_tolerated()],
                     "waiting": list(live.waiting_jobs),
+                    "webhook": self._describe_webhook(),
                 }
         return create_json_page(page)
 
@@ -154,6 +174,7 @@ class Pages:
                 "rejected": schedule.rejected,
                 "error": agent.tasks["schedule"].failure,
             },
+            "webhook": self._describe_webhook(),
             "last_flush": agent.store.flushed_at,
             "identity_not_after": agent.identity_not_after,
             "unavailable_peers": agent.unavailable_peers,
@@ -162,6 +183,9 @@ class Pages:
         return create_json_page(
             add_old_fields("/health", value), HTTPStatus.OK if works else HTTPStatus.SERVICE_UNAVAILABLE
         )
+
+    def _describe_webhook(self) -> dict[str, Any]:
+        return self._agent.outages.describe_webhook(self._agent.tasks["webhook"].failure)
 
     def _results(self, since: float, wanted: Mapping[str, str]) -> Iterator[bytes]:
         with self._agent.lock:

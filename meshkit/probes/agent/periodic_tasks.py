@@ -9,7 +9,7 @@ import os
 import threading
 from collections.abc import Callable
 
-from meshkit.errors import MeshkitError
+from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.pods.inside.log import log_bug, log_event
 
 FIRST_RETRY_S = 0.5
@@ -25,7 +25,7 @@ class PeriodicTask:
     """Calls ``work`` repeatedly. ``work`` returns the seconds until the next call.
 
     If ``work`` fails, the next call follows soon, and further calls at growing intervals of at most ``most_s``.
-    ``failure`` is the last error until ``work`` succeeds.
+    ``failure`` is the last error until ``work`` succeeds. ``has_run`` is whether a call has ever reached its server.
     """
 
     def __init__(self, name: str, work: Callable[[], float], most_s: float) -> None:
@@ -36,6 +36,7 @@ class PeriodicTask:
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self.failure = ""
         self.failures = 0
+        self.has_run = False
 
     def start(self) -> None:
         """Start a thread that calls ``work`` immediately."""
@@ -54,11 +55,14 @@ class PeriodicTask:
                 wait_s = self._work()
                 retry_s = FIRST_RETRY_S
             except MeshkitError as error:
+                self.has_run |= not isinstance(error, UnreachableError | ForbiddenError)
                 self._failed(error.message)
             except Exception as error:  # noqa: BLE001, invalid input must not end the thread
+                self.has_run = True
                 log_bug(self._name, error)
                 self._failed(f"{type(error).__name__} in {self._name}")
             else:
+                self.has_run = True
                 self.failure = ""
                 continue
             wait_s = min(retry_s, self._most_s)

@@ -100,7 +100,10 @@ class Prober(threading.Thread):
                 answer = json.loads(line)
                 if "error" in answer:
                     log_event("prober_failed", error=answer["error"])
-                self._on_results([Summary.from_json(window) for window in answer.get("windows", ())])
+                summaries = [Summary.from_json(window) for window in answer.get("windows", ())]
+                for summary, started_at in zip(summaries, answer.get("starts", ()), strict=True):
+                    summary.started_at = started_at
+                self._on_results(summaries)
         return child.returncode
 
     def _close_input(self) -> None:

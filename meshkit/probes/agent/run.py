@@ -90,6 +90,7 @@ class Collector:
         summary = self._find(probe.series)
         summary.add(sample)
         if self._single:
+            summary.started_at = time() - sample.age_s
             self._last_latencies[probe.series] = summary.last_latency_s
             self._complete.append(self._summaries.pop(probe.series))
 
@@ -179,7 +180,9 @@ def _run_probes(request: AgentRequest, resources: ProbeResources, answers: Outpu
         cancelled.set()
 
     def write_window() -> None:
-        answers.put({"windows": [summary.as_json() for summary in collector.close()]})
+        summaries = collector.close()
+        starts = {"starts": [round(summary.started_at, 3) for summary in summaries]} if request.single else {}
+        answers.put({"windows": [summary.as_json() for summary in summaries], **starts})
 
     def must_stop() -> bool:
         if monotonic() - collector.opened >= request.window_s:

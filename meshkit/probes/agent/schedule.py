@@ -19,6 +19,7 @@ from meshkit.pods.inside import gateways
 from meshkit.probes import expect
 from meshkit.probes.agent import gateway_targets
 from meshkit.probes.agent.config_maps import ConfigMapClient
+from meshkit.probes.outages.settings import OutageSettings
 from meshkit.probes.probe import Probe, Series, group_expectations, parse_probe
 from meshkit.probes.reasons import format_one_line
 
@@ -43,6 +44,7 @@ class ProbeSchedule:
     mesh_series: frozenset[Series] = frozenset()
     expected: Mapping[Series, Sequence[str]] = field(default_factory=dict)
     by_series: Mapping[Series, Sequence[Probe]] = field(default_factory=dict)
+    outages: OutageSettings = field(default_factory=OutageSettings)
 
     def has_same_probes(self, series: Series, other: ProbeSchedule) -> bool:
         """Return whether both schedules probe a series in the same way."""
@@ -60,7 +62,8 @@ def parse(text: str) -> ProbeSchedule:
     if not window_s >= MIN_WINDOW_S:
         raise ValueError(f"window_s must be at least {MIN_WINDOW_S}")
     digest = hashlib.sha256(text.encode()).hexdigest()[:12]
-    return replace(create_schedule(data["probes"]), digest=digest, window_s=window_s)
+    outages = OutageSettings.from_json(data.get("outages", {}))
+    return replace(create_schedule(data["probes"]), digest=digest, window_s=window_s, outages=outages)
 
 
 def create_schedule(entries: Iterable[Any]) -> ProbeSchedule:

@@ -15,8 +15,9 @@ from time import monotonic, time
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError
 from meshkit.pods.inside.kubernetes import Object
 from meshkit.probes.agent import config
-from meshkit.probes.agent.chunks import Chunk, Json, create_chunk, create_config_map, get_end, read_results
+from meshkit.probes.agent.chunks import Check, Chunk, Json, create_chunk, create_config_map, get_end, read_results
 from meshkit.probes.agent.config_maps import ConfigMapClient
+from meshkit.probes.summary import Summary
 
 LABELS = {"app": "mesh-probe", "component": "results"}
 SEGMENT = "meshkit.dev/segment"
@@ -40,13 +41,16 @@ class Segment:
 
 
 class Store:
-    """Stores summaries with windows of one length in memory and in ConfigMaps.
+    """Stores summaries with windows of one length, or other lines that ``check`` accepts, in memory and in ConfigMaps.
 
     Several threads may use a store. ``suffix`` distinguishes the ConfigMaps of several stores. ``dropped`` counts
     summaries that were too large. ``unreadable`` maps the names of ConfigMaps to the reason why they can't be read.
     """
 
-    def __init__(self, settings: config.ConfigMapSource, api: ConfigMapClient, suffix: str = "") -> None:
+    def __init__(
+        self, settings: config.ConfigMapSource, api: ConfigMapClient, suffix: str = "", check: Check = Summary.from_json
+    ) -> None:
+        self._check = check
         self._settings = settings
         self._api = api
         self._name = f"{settings.results}{suffix}"
@@ -163,7 +167,7 @@ class Store:
         # In format 0, the results of CronJobs have the same labels.
         pattern = re.compile(rf"{re.escape(self._name)}-\d+")
         items = {item["metadata"]["name"]: item for item in listed if pattern.fullmatch(item["metadata"]["name"])}
-        stored = {name: read_results(item) for name, item in items.items()}
+        stored = {name: read_results(item, self._check) for name, item in items.items()}
         known: set[bytes] = set()
         segments = []
         # After an upgrade from format 0, a ConfigMap can contain the beginning of another ConfigMap's segment.

@@ -17,6 +17,7 @@ from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import MANAGED, get_value
 from meshkit.probes.agent.history import ROLL_UPS, count_merged_segments
+from meshkit.probes.agent.outages import storage
 from meshkit.probes.control import agent_names
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.control.agent_program import AGENT
@@ -51,7 +52,8 @@ def create_config_maps(session: AnySession, cluster: Cluster, values: Mapping[st
     missing = [] if get_archive_name() in existing else [_create_archive(cluster)]
     segments = get_value(values, "agent.results.segments")
     count = segments if isinstance(segments, int) else SEGMENTS
-    for suffix, number in {"": count, **dict.fromkeys(ROLL_UPS, count_merged_segments(count))}.items():
+    numbers = {"": count, **dict.fromkeys(ROLL_UPS, count_merged_segments(count)), **storage.count_segments(count)}
+    for suffix, number in numbers.items():
         component = f"results{suffix}"
         for place in range(number):
             name = f"{PROBE_RELEASE}-{component}-{place}"

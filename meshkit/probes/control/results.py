@@ -6,12 +6,13 @@ Probe agents return their results through the API server, and CronJobs store the
 from __future__ import annotations
 
 import json
+import math
 import shlex
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from http import HTTPStatus
+from functools import partial
 from typing import Any
 
 from meshkit.backends.base.kube import Ref
@@ -23,8 +24,12 @@ from meshkit.kubernetes import kubectl
 from meshkit.probes import risks
 from meshkit.probes.agent import history
 from meshkit.probes.agent.chunks import read_results
-from meshkit.probes.control import probe_agent, regions, runs, schedules, sources
-from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBES_OBJECTS
+from meshkit.probes.control import outage_records, probe_agent, regions, runs, schedules, sources
+from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
+from meshkit.probes.control.outage_records import Recorded
+from meshkit.probes.outages.grouping import find_outages
+from meshkit.probes.outages.records import Episode, Records
+from meshkit.probes.outages.windows import estimate
 from meshkit.probes.probe import Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
@@ -43,6 +48,14 @@ class _ClusterResults:
     missing: str = ""
     region: str = ""
     notes: list[str] = field(default_factory=list)
+    recorded: Recorded = field(default_factory=Recorded)
+
+    @property
+    def estimates(self) -> list[Episode]:
+        """The episodes in those windows that have no records. Only those of an agent without records can last."""
+        earlier = (each for each in self.windows if each.begin + each.width_s <= self.recorded.since)
+        now = time.time() if self.recorded.since == math.inf else math.inf
+        return estimate(earlier, self.expected, self.intervals, now)
 
 
 def collect_results(session: AnySession, title: str, since_s: float) -> ProbeReport:
@@ -60,19 +73,26 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
         notes=[*(note for part in gathered.values() for note in part.notes), *risks.describe_found(windows)],
     )
     intervals = {series: each for part in gathered.values() for series, each in part.intervals.items()}
-    return replace(report, ended=since + since_s, period_s=since_s, intervals=intervals)
+    records = [each for part in gathered.values() for each in (part.recorded.records, Records(part.estimates))]
+    outages = tuple(find_outages(Records.join(records), since))
+    return replace(report, ended=since + since_s, period_s=since_s, intervals=intervals, outages=outages)
+
+
+def read_estimates(session: AnySession, cluster: Cluster, since: float) -> Records:
+    """Return the episodes after ``since`` that only a cluster's windows show. This reads all its results."""
+    return Records(_read_cluster(session, cluster, since).estimates)
 
 
 def _read_cluster(session: AnySession, cluster: Cluster, since: float) -> _ClusterResults:
     part = _ClusterResults()
     try:
-        part.windows = [
-            *_read_agent(session, cluster, since, part.notes),
-            *_read_jobs(session, cluster, since, part.notes),
-        ]
+        _read_agent(session, cluster, since, part)
+        part.windows += _read_jobs(session, cluster, since, part.notes)
     except MeshkitError as error:
         part.missing = error.text
         return part
+    part.notes += [_describe_unreadable(cluster, *each) for each in part.recorded.unreadable.items()]
+    part.notes += [f"{cluster.name}: {text}" for text in part.recorded.problems]
     with suppress(MeshkitError):  # the region is needed only for the minimum round-trip time
         part.region = regions.detect_region(session, cluster)
     try:
@@ -85,21 +105,26 @@ def _read_cluster(session: AnySession, cluster: Cluster, since: float) -> _Clust
     return part
 
 
-def _read_agent(session: AnySession, cluster: Cluster, since: float, notes: list[str]) -> list[Summary]:
+def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _ClusterResults) -> None:
+    """Add the agent's windows and outages. If the agent is not ready, add its stored outages and raise the error."""
     if probe_agent.is_absent(session, cluster):
-        notes.append(f"{cluster.name}: no probe agent is installed, so these are the results of an earlier schedule")
-        return _read_stored(session, cluster, since, notes)
-    pod = sources.find_agent_pod(session, cluster)
-    path = f"/results?since={since:.3f}"
-    status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, path)
-    if status != HTTPStatus.OK:
-        raise UnreachableError(f"the probe agent returned HTTP status {status}", scope=cluster.name)
+        note = "no probe agent is installed, so these are the results of an earlier schedule"
+        part.notes.append(f"{cluster.name}: {note}")
+        part.windows = _read_stored(session, cluster, since, part.notes)
+        part.recorded = outage_records.read_stored(session, cluster)
+        return
     try:
-        answer = json.loads(body)
-        notes += [_describe_unreadable(cluster, *each) for each in dict(answer.get("unreadable", {})).items()]
-        return list(_parse_summaries(answer["windows"], since))
+        ask = partial(sources.read_page, session, cluster, pod=sources.find_agent_pod(session, cluster))
+    except sources.NoAgentError:
+        part.recorded = outage_records.read_stored(session, cluster)
+        raise
+    answer = ask(f"/results?since={since:.3f}")
+    try:
+        part.notes += [_describe_unreadable(cluster, *each) for each in dict(answer.get("unreadable", {})).items()]
+        part.windows = list(_parse_summaries(answer["windows"], since))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise UnreachableError("can't parse the response of the probe agent", scope=cluster.name) from error
+        raise UnreachableError(sources.UNPARSABLE, scope=cluster.name) from error
+    part.recorded = outage_records.ask_agent(cluster, ask, since)
 
 
 def _read_stored(session: AnySession, cluster: Cluster, since: float, notes: list[str]) -> list[Summary]:

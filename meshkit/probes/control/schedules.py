@@ -8,7 +8,8 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any
@@ -18,18 +19,19 @@ from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.errors import MeshkitError
 from meshkit.files import formats
-from meshkit.fleet import deletion_plans
+from meshkit.fleet import command_events, deletion_plans
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.session import AnySession
 from meshkit.model.deletions import Deletion
 from meshkit.probes import expect
-from meshkit.probes.control import probe_agent, sources
+from meshkit.probes.control import nearby, probe_agent, sources
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
+from meshkit.probes.outages.settings import OutageSettings
 from meshkit.probes.probe import Probe, Series, parse_probe
-from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, ProbeSpec
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, ProbeSpec, ScheduleSpec
 
 TASK = "schedule"
 CHART = helm_releases.get_charts_directory() / "mesh-probe-schedule"
@@ -49,6 +51,7 @@ class InstalledSchedule:
 
     wanted: tuple[ProbeSpec, ...]
     probes: tuple[Probe, ...]
+    outages: OutageSettings = field(default_factory=OutageSettings)
 
     @property
     def intervals(self) -> dict[Series, float]:
@@ -105,14 +108,52 @@ def list_deletions(session: AnySession, clusters: Iterable[Cluster] | None = Non
 def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec | None) -> None:
     """Install a schedule and wait until the agent uses it. Without a release, uninstall the cluster's schedule."""
     if release is None:
-        helm_releases.uninstall(session, cluster, SCHEDULE_RELEASE)
+        uninstall(session, cluster)
         return
+    namespaces = release.values.get("outages", {}).get("nearby", {})
+    revoke_rights(session, cluster, keep=namespaces)
     if release.values["jobs"] or "nodes" in release.values:
         probe_agent.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
+    nearby.grant(session, cluster, namespaces)
+    record_command(session, "probe schedule", [cluster])
     pending = partial(_find_agent_problem, session, cluster)
     hint = sources.choose_hint(cluster, "run all health checks: meshkit check")
     session.wait(TASK, cluster.name, pending, hint=hint, pods={cluster.name: PROBE_SELECTOR})
+
+
+def uninstall(session: AnySession, cluster: Cluster) -> None:
+    """Remove a cluster's schedule."""
+    revoke_rights(session, cluster)
+    helm_releases.uninstall(session, cluster, SCHEDULE_RELEASE)
+
+
+def revoke_rights(session: AnySession, cluster: Cluster, keep: Iterable[str] = ()) -> None:
+    """Delete the agent's Roles for the nearby namespaces. Only the installed schedule lists them."""
+    found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace)) or {}
+    namespaces: set[str] = set()
+    with suppress(KeyError, TypeError, ValueError):  # missing, older or damaged
+        namespaces = set(json.loads(found["data"]["probes.json"])["outages"]["nearby"])
+    nearby.revoke(session, cluster, sorted(namespaces.difference(keep)))
+
+
+def record_command(session: AnySession, command: str, clusters: Iterable[Cluster] | None = None) -> None:
+    """Let the outages of these clusters (default: all) list a command, if probes are scheduled."""
+    command_events.record(session, command, SCHEDULE_RELEASE, clusters)
+
+
+def create_outage_values(
+    session: AnySession, cluster: Cluster, spec: ScheduleSpec, resolved: ProbePlan, selection: str
+) -> dict[str, Any]:
+    """Return the Helm values for outages. ``selection`` has the options for the commands in notifications."""
+    probes = resolved.probes.get(cluster.name, ())
+    if not probes:
+        return {}
+    settings = OutageSettings(spec.webhook, nearby.choose(session, cluster, probes, spec.nearby), selection)
+    return {
+        "outages": {key: value for key, value in asdict(settings).items() if value},
+        "secrets": [spec.webhook.url.secret] if spec.webhook else [],
+    }
 
 
 def create_release(
@@ -204,13 +245,14 @@ def _parse_schedule(cluster: Cluster, found: Manifest | None, jobs: Manifest | N
         probes = tuple(parse_probe(wire) for text in documents for wire in json.loads(text).get("probes", ()))
         for text in {text for probe in probes for text in probe.expect}:
             expect.parse(text)
+        outages = OutageSettings.from_json(json.loads(documents[0]).get("outages", {}))
     except (ValueError, TypeError, KeyError, AttributeError, MeshkitError) as error:
         raise MeshkitError(
             "can't parse the schedule in the cluster",
             hint="replace the schedule: meshkit probe schedule -f probes.yaml",
             scope=cluster.name,
         ) from error
-    return InstalledSchedule(wanted, probes)
+    return InstalledSchedule(wanted, probes, outages)
 
 
 def _parse_spec(entry: Mapping[str, Any]) -> ProbeSpec:

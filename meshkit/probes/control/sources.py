@@ -5,23 +5,31 @@ The agent and the process read a request from stdin and write one result per lin
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from http import HTTPStatus
+from typing import Any
 
 from meshkit.backends.base.kube import Kube, Ref
-from meshkit.errors import DeadlineError, UnreachableError
+from meshkit.errors import DeadlineError, NotFoundError, UnreachableError
 from meshkit.fleet.cluster import Cluster, PlainCluster
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import kubectl
-from meshkit.probes.control.agent_names import AGENT_CONTAINER, PROBE_SELECTOR
+from meshkit.probes.control.agent_names import AGENT_CONTAINER, AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.probe_spec import LOCAL
 
 COMMAND = tuple(AGENT.create_command("run"))
+UNPARSABLE = "can't parse the response of the probe agent"
+
+
+class NoAgentError(UnreachableError):
+    """The cluster responds, but its agent is not ready."""
 
 
 def run_in_pod(kube: Kube, pod: Ref, request: bytes, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:
@@ -39,7 +47,20 @@ def find_agent_pod(session: AnySession, cluster: Cluster) -> str:
         if any(state["name"] == AGENT_CONTAINER and state.get("ready") for state in states):
             return str(pod["metadata"]["name"])
     hint = choose_hint(cluster, "reinstall the probe agent: meshkit federate")
-    raise UnreachableError("no probe agent is ready", hint=hint, scope=cluster.name)
+    raise NoAgentError("no probe agent is ready", hint=hint, scope=cluster.name)
+
+
+def read_page(session: AnySession, cluster: Cluster, path: str, pod: str = "") -> Any:
+    """Return a JSON document from the agent in a pod (default: the ready one)."""
+    pod = pod or find_agent_pod(session, cluster)
+    status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, path)
+    if status != HTTPStatus.OK:
+        kind = NotFoundError if status == HTTPStatus.NOT_FOUND else UnreachableError
+        raise kind(f"the probe agent returned HTTP status {status}", scope=cluster.name)
+    try:
+        return json.loads(body)
+    except ValueError as error:
+        raise UnreachableError(UNPARSABLE, scope=cluster.name) from error
 
 
 def choose_hint(cluster: Cluster, in_federation: str) -> str:

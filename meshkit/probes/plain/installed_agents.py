@@ -149,7 +149,7 @@ def remove(session: AnySession, cluster: Cluster, *, purge: bool = False) -> Non
     """Remove the schedule, the agent and its load balancer. ``purge`` also deletes the results."""
     kube = session.kube[cluster.name]
     delete_load_balancers(session, cluster)
-    helm_releases.uninstall(session, cluster, SCHEDULE_RELEASE)
+    schedules.uninstall(session, cluster)
     # An agent stores its last results when it stops, so its Role must outlast it.
     kube.delete(Ref("Deployment", PROBE_RELEASE, cluster.namespace))
 

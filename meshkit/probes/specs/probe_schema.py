@@ -13,8 +13,10 @@ from meshkit.config.schema_base import Name, SchemaModel, create_validation_erro
 from meshkit.probes import expect as expectations
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.mechanisms import NAMES
+from meshkit.probes.outages.settings import MAX_NEARBY, RESOLVE_AFTER_S, Webhook
 from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE
+from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.specs import probe_fields
 from meshkit.redaction.messages import shorten
 
@@ -28,6 +30,8 @@ MIN_EVERY_S = 0.1
 MAX_EVERY_S = 86400.0
 MIN_TIMEOUT_S = 0.01
 MAX_TIMEOUT_S = 60.0
+MIN_RESOLVE_S = 30.0
+MAX_RESOLVE_S = 3600.0
 ALL = "all"
 
 
@@ -110,6 +114,42 @@ class ProbeSchema(SchemaModel):
     ] = ()
 
 
+class SecretSchema(SchemaModel):
+    """A reference to a secret."""
+
+    expected: ClassVar[str] = "a reference such as {secret: NAME, key: KEY}, because the value is a secret"
+    secret: Annotated[
+        str, Field(pattern=r"^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$", description="the name of a Kubernetes Secret")
+    ]
+    key: Annotated[str, Field(pattern=r"^[-._a-zA-Z0-9]{1,253}$", description="the name of a key in the Secret")]
+
+
+class WebhookSchema(SchemaModel):
+    """The key ``webhook`` of probes.yaml."""
+
+    expected: ClassVar[str] = "a mapping with url and format"
+    url: Annotated[SecretSchema, Field(description=SecretSchema.expected)]
+    format: Annotated[Literal["slack", "alertmanager"], Field(description="slack or alertmanager")]
+    resolve_after: _duration(MIN_RESOLVE_S, MAX_RESOLVE_S) = RESOLVE_AFTER_S  # type: ignore[valid-type]
+    warnings: Annotated[bool, Field(description="true or false")] = True
+
+    def convert(self) -> Webhook:
+        """Return the webhook."""
+        url = SecretReference(secret=self.url.secret, key=self.url.key)
+        return Webhook(url, self.format, resolve_after_s=self.resolve_after, warnings=self.warnings)
+
+
+class ScheduleSchema(SchemaModel):
+    """The keys of probes.yaml in addition to ``probes``."""
+
+    webhook: Annotated[WebhookSchema, Field(description=WebhookSchema.expected)] = None  # type: ignore[assignment]
+    nearby: Annotated[
+        list[Annotated[str, Field(pattern=r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$")]],
+        BeforeValidator(_to_list),
+        Field(max_length=MAX_NEARBY, description=f"a list of at most {MAX_NEARBY} namespaces"),
+    ] = None  # type: ignore[assignment]
+
+
 def parse(data: Any) -> tuple[Any, list[Problem]]:
     """Return the parsed document, or None and its problems."""
     root = _create_root()
@@ -129,11 +169,11 @@ def _create_root() -> type[SchemaModel]:
     listed: Any = Annotated[list[entry], Field(min_length=1, max_length=MAX_ENTRIES)]  # type: ignore[valid-type]
     about = f"a list of 1 to {MAX_ENTRIES} entries, each with a name and what to probe"
     whole: dict[str, Any] = {"probes": (listed, Field(description=about))}
-    root = create_model("ProbesForm", __base__=SchemaModel, **whole)
+    root = create_model("ProbesForm", __base__=ScheduleSchema, **whole)
     root.expected = "the key probes with a list"
     return root
 
 
 def _is_secret(where: Where) -> bool:
     """Return whether a value may contain a secret."""
-    return bool(set(where) & probe_fields.UNSHOWN) or where[-1:] in {(name,) for name in MECHANISMS}
+    return bool(set(where) & {"webhook", *probe_fields.UNSHOWN}) or where[-1:] in {(name,) for name in MECHANISMS}

@@ -18,7 +18,15 @@ from meshkit.config.schema_base import describe_unknown, format_value
 from meshkit.probes import mechanisms
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S
-from meshkit.probes.probe_spec import CRON_INTERVALS_S, CRON_JOB_FROM_S, LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
+from meshkit.probes.probe_spec import (
+    CRON_INTERVALS_S,
+    CRON_JOB_FROM_S,
+    LAYER_PROBES,
+    LOCAL,
+    SERVICE,
+    ProbeSpec,
+    ScheduleSpec,
+)
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.specs import node_entries, probe_budget, probe_schema
 from meshkit.probes.specs.probe_schema import KINDS, MECHANISMS
@@ -34,7 +42,7 @@ _EXAMPLE = "show an example: meshkit probe schedule --help"
 
 def load(
     path: Path | str, datacenters: Sequence[str], notify: Callable[[str, str], None] = lambda *_: None
-) -> tuple[ProbeSpec, ...]:
+) -> ScheduleSpec:
     """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
 
     ``notify`` receives each deprecated key and its replacement.
@@ -52,20 +60,20 @@ def from_arguments(
     entry: Mapping[str, Any], datacenters: Sequence[str], every_s: float, timeout_s: float, hint: str
 ) -> ProbeSpec:
     """Create a probe from options, to run once. The probe can have any interval and the source ``local``."""
-    wanted, problems = _validate({"probes": [dict(entry)]}, datacenters, scheduled=False)
+    found, problems = _validate({"probes": [dict(entry)]}, datacenters, scheduled=False)
     if not problems:
-        wanted = (replace(wanted[0], every_s=every_s, timeout_s=timeout_s),)
+        wanted = (replace(found.entries[0], every_s=every_s, timeout_s=timeout_s),)
         problems += probe_budget.problems(wanted, datacenters)
     if problems:
         raise create_usage_error("arguments", problems, _format_problem, hint)
     return wanted[0]
 
 
-def _validate(data: Any, datacenters: Sequence[str], *, scheduled: bool) -> tuple[tuple[ProbeSpec, ...], list[Problem]]:
+def _validate(data: Any, datacenters: Sequence[str], *, scheduled: bool) -> tuple[ScheduleSpec, list[Problem]]:
     form, problems = probe_schema.parse(data)
     problems += _check_entries(data, datacenters, scheduled=scheduled)
     if problems:
-        return (), problems
+        return ScheduleSpec(()), problems
     wanted: list[ProbeSpec] = []
     for place, entry in enumerate(form.probes):
         where = ("probes", str(place))
@@ -78,7 +86,7 @@ def _validate(data: Any, datacenters: Sequence[str], *, scheduled: bool) -> tupl
             problems += _check_spec(wanted[-1], where, scheduled=scheduled)
     if scheduled and not problems:
         problems += probe_budget.problems(wanted, datacenters)
-    return tuple(wanted), problems
+    return ScheduleSpec(tuple(wanted), form.webhook.convert() if form.webhook else None, form.nearby), problems
 
 
 def _check_entries(data: Any, datacenters: Sequence[str], *, scheduled: bool) -> Iterator[Problem]:

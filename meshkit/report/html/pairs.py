@@ -60,7 +60,8 @@ def _row(report: ProbeReport, pair: Pair, summary: Summary, link: Link | None) -
     text = describe_layers(link) if link else summary.series.probe
     yield tag("b", f"{pair[0]}{UNHEALTHY if pair[0] in report.unhealthy else ''} → {pair[1]}", class_="name")
     yield tag("span", text, class_="bad" if broken else "soft", title=text)
-    yield tag("span", spark(report.timelines[summary.series], report.span), class_="spark")
+    outages = report.outages_by_series.get(summary.series, ())
+    yield tag("span", spark(report.timelines[summary.series], report.span, outages=outages), class_="spark")
     for name, quantile in QUANTILES.items():
         value = format_duration(summary.latency.quantile(quantile))
         yield tag("span", tag("span", f"{name} ", class_="hidden"), value, class_=name)
@@ -84,7 +85,7 @@ def describe_series(report: ProbeReport, summary: Summary, verdicts: Sequence[Ve
         tag("h4", series.probe, " ", tag("small", series.service)),
         tag("dl", [join(tag("dt", name), tag("dd", value)) for name, value in values.items() if value]),
         distribution(summary.latency),
-        timeline(report.timelines[series], report.span),
+        timeline(report.timelines[series], report.span, report.outages_by_series.get(series, ())),
         tag("ul", notes) if notes else None,
         class_="series",
     )

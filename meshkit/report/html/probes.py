@@ -11,6 +11,7 @@ from meshkit.report.html import probe_tables
 from meshkit.report.html.components import badge, facts, finding, findings, section, table
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.html.matrix import matrix
+from meshkit.report.html.outages import list_outages
 from meshkit.report.html.page import render_page
 from meshkit.report.html.pairs import pairs
 from meshkit.report.html.scale import format_clock, format_date
@@ -22,8 +23,10 @@ def as_html(report: ProbeReport) -> str:
     """Return a probe report as an HTML page."""
     # Numbers instead of names, because two names could result in the same anchor.
     anchors = {pair: f"pair-{number}" for number, pair in enumerate(report.pairs, 1)}
-    if not report.succeeded:
+    if not report.succeeded or report.down:
         mark = "✘"
+    elif report.outages:
+        mark = "!"
     elif report.pairs:
         mark = "✔"
     else:
@@ -39,6 +42,7 @@ def as_html(report: ProbeReport) -> str:
         f"probe report · {format_date(report.began)}",
         f"Federation {report.federation}" if report.federation else "Clusters",
         [badge(mark, summarize(report)), facts(_facts(report))],
+        section("Outages", list_outages(report)),
         section("Problems", findings(problems)),
         section("Error budgets", table(*budgets.as_table(report))),
         section("Latency", matrix(report, anchors)) if anchors else None,

@@ -1,10 +1,12 @@
-"""Draw the latency of a series over time: the median as a line, p99 as a band, and failures as bars."""
+"""Draw the latency of a series over time: the median as a line, p99 as a band, failures as bars, and outages."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from meshkit.probes.outages import texts
+from meshkit.probes.outages.outage import Outage
 from meshkit.probes.summary import Summary
 from meshkit.report.formatting import count, format_duration
 from meshkit.report.html.markup import Markup, tag
@@ -15,6 +17,7 @@ WIDTH = 600
 HEIGHT = 100
 STRIP = 14
 MAX_POINTS = 90
+MIN_OUTAGE_WIDTH = 5.0
 
 Span = tuple[float, float]
 
@@ -30,7 +33,7 @@ class Point:
     summary: Summary
 
 
-def timeline(windows: Sequence[Summary], span: Span) -> Markup:
+def timeline(windows: Sequence[Summary], span: Span, outages: Sequence[Outage] = ()) -> Markup:
     """Return a drawing of a series' latency over time, with axes."""
     points = _points(windows, span)
     least, most = _range(points)
@@ -38,7 +41,8 @@ def timeline(windows: Sequence[Summary], span: Span) -> Markup:
     failing = sum(p.summary.failed > 0 for p in points)
     limits = [format_duration(limit) for limit in (most, least)]
     label = f"{count(len(points), 'window')}, p50 and p99 between {limits[1]} and {limits[0]}, {failing} with failures"
-    drawing = _draw(points, [_failure(p) for p in points if p.summary.failed], role="img", aria_label=label)
+    bars = [_failure(p) for p in points if p.summary.failed]
+    drawing = _draw(points, [_mark_outage(each, span) for each in outages], bars, role="img", aria_label=label)
     sides = tag("div", [tag("span", limit) for limit in limits], class_="sides") if most else None
     ends = tag("div", tag("span", format_clock(span[0])), tag("span", f"{format_clock(span[1])} UTC"), class_="axis")
     failures = tag("span", f"✘ {failed:,} failed", class_="bad") if failed else None
@@ -46,19 +50,29 @@ def timeline(windows: Sequence[Summary], span: Span) -> Markup:
     return tag("figure", caption, tag("div", tag("div", drawing, class_="plot"), sides, ends, class_="frame"))
 
 
-def spark(windows: Sequence[Summary], span: Span, most: int = MAX_POINTS) -> Markup:
+def spark(windows: Sequence[Summary], span: Span, most: int = MAX_POINTS, outages: Sequence[Outage] = ()) -> Markup:
     """Return a small drawing of a series' latency over time, without axes and with at most ``most`` points."""
-    return _draw(_points(windows, span, most), [], aria_hidden="true")
+    return _draw(_points(windows, span, most), [_mark_outage(each, span) for each in outages], [], aria_hidden="true")
 
 
-def _draw(points: Sequence[Point], failures: Sequence[Markup], **attributes: str) -> Markup:
-    outages = [
+def _draw(points: Sequence[Point], outages: Sequence[Markup], failures: Sequence[Markup], **attributes: str) -> Markup:
+    gaps = [
         tag("rect", class_="outage", x=point.x, width=point.width, height=float(HEIGHT))
         for point in points
         if point.summary.is_down
     ]
     size = f"0 0 {WIDTH} {HEIGHT}"
-    return tag("svg", outages, _lines(points), failures, viewBox=size, preserveAspectRatio="none", **attributes)
+    return tag("svg", gaps, outages, _lines(points), failures, viewBox=size, preserveAspectRatio="none", **attributes)
+
+
+def _mark_outage(outage: Outage, span: Span) -> Markup:
+    """Return a stripe that is wide enough to see."""
+    scale = WIDTH / ((span[1] - span[0]) or 1.0)
+    left = min(max((outage.began - span[0]) * scale, 0.0), WIDTH - MIN_OUTAGE_WIDTH)
+    right = min(((outage.recovered or span[1]) - span[0]) * scale, WIDTH)
+    title = tag("title", f"{texts.format_times(outage, span[1])}: {outage.layer} {outage.kind}")
+    kind = "outage" if outage.severity == "critical" else "outage minor"
+    return tag("rect", title, class_=kind, x=left, width=max(right - left, MIN_OUTAGE_WIDTH), height=float(HEIGHT))
 
 
 def _points(windows: Sequence[Summary], span: Span, most: int = MAX_POINTS) -> list[Point]:

@@ -13,6 +13,7 @@ from meshkit.probes.slo import Budget
 from meshkit.probes.stats import Sketch
 from meshkit.probes.summary import Summary
 from meshkit.report.formatting import format_time
+from meshkit.report.probes import outages
 
 QUANTILES = {"p50_s": 0.5, "p90_s": 0.9, "p95_s": 0.95, "p99_s": 0.99}
 
@@ -28,6 +29,7 @@ def as_json(report: ProbeReport) -> dict[str, Any]:
         "began": format_time(report.began),
         "ended": format_time(report.ended),
         "succeeded": report.succeeded,
+        "outages": outages.as_json(report.outages, has_mesh=bool(report.federation)),
         "series": [_series(report, summary) for summary in report.summaries.values()],
         "links": [_link(link) for link in report.links],
         "expectations": [

@@ -49,7 +49,7 @@ def list_problems(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     """Yield a sign, a subject and a text for each problem except unmet expectations, most severe first."""
     for datacenter, why in sorted(report.missing.items()):
         yield "✘", datacenter, f"no results: {why}"
-    yield from _outages(report)
+    yield from _list_unreachable(report)
     for agent, why in sorted(report.unhealthy.items()):
         yield "!", f"agent {agent}", f"unhealthy: {why}; its samples are marked *"
     yield from _doubts(report)
@@ -59,6 +59,13 @@ def list_problems(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
 
 def summarize(report: ProbeReport) -> str:
     """Return a summary of a probe report in one line."""
+    if not report.outages:
+        return _summarize_probes(report)
+    ongoing = sum(outage.ended is None for outage in report.outages)
+    return f"{count(len(report.outages), 'outage')}, {ongoing or 'none'} ongoing; {_summarize_probes(report)}"
+
+
+def _summarize_probes(report: ProbeReport) -> str:
     written = [verdict for verdict in report.verdicts if not verdict.is_implied]
     expected = len(written)
     unmet = sum(not verdict.is_met for verdict in written)
@@ -86,6 +93,12 @@ def _failures(report: ProbeReport) -> Iterator[str]:
     """Yield a line for each series with failures that no expectation covers. Skip layers above a broken layer."""
     skipped = {verdict.summary.series for verdict in report.verdicts if verdict.covers_failures}
     failing = {verdict.summary.series for verdict in report.unmet}
+    # The list of outages describes these failures. Only the reason for the exit code gets a line here.
+    skipped |= report.outages_by_series.keys() - failing
+    for outage in report.outages:
+        lowest = {each.series for each in outage.lowest}
+        if lowest <= failing - skipped:
+            skipped |= {each.series for each in outage.episodes} - lowest
     for link in report.links:
         if link.broken and link.layers[link.broken].series in failing:
             skipped |= {link.layers[layer].series for layer in link.consequences}
@@ -98,7 +111,7 @@ def _failures(report: ProbeReport) -> Iterator[str]:
         yield format_one_line(f"{'✘' if series in failing else '!'} {series}: {counts}: {text}")
 
 
-def _outages(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
+def _list_unreachable(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     """Yield a sign, the names and a text for targets that agents can't reach. Combine targets with equal failures."""
     probes: dict[tuple[str, str], list[str]] = defaultdict(list)
     for each in report.target_statuses:

@@ -7,6 +7,7 @@ from typing import Any
 
 from meshkit.config import duration
 from meshkit.probes.layers import LAYERS
+from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_budget
 from meshkit.probes.specs.request import get_target
@@ -62,6 +63,11 @@ def describe_load(wanted: Sequence[ProbeSpec], datacenters: Sequence[str]) -> st
     """Return the number of series and probes per second of each datacenter."""
     load = probe_budget.calculate_load(wanted, datacenters)
     return "; ".join(f"{source}: {n} series, {rate:.3g} probes per second" for source, (n, rate) in load.items())
+
+
+def describe_webhook(webhook: Webhook | None) -> str:
+    """Return where the notifications go."""
+    return f"notifications go to {webhook}" if webhook else "the schedule has no webhook, so it sends no notifications"
 
 
 def as_json(wanted: Sequence[ProbeSpec]) -> list[dict[str, Any]]:

@@ -25,9 +25,13 @@ def events(seen: Overview, found: Sequence[Event], missing: str) -> Markup:
     """Return the view of the events, which are sorted from new to old. ``missing`` is why some events can't be read."""
     text = "Outages, warnings and changes in the last 24 hours. Times are in UTC."
     notice = tag("p", missing or "No events.", class_="card notice") if missing or not found else None
-    rows = [(_time(event), [sign(event.sign), " ", _link(event)], event.text) for event in found]
+    rows = [(_time(event), [sign(event.sign), " ", _link(event)], _describe(event)) for event in found]
     lists = table(("time", "where", "what"), rows)
     return view("Events", "/events", heading("Events", text), notice, _lanes(seen, found), lists, kind="events")
+
+
+def _describe(event: Event) -> Markup:
+    return tag("div", event.text, [tag("div", tag("small", line)) for line in event.details])
 
 
 def _link(event: Event) -> Markup:

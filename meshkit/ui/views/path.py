@@ -13,6 +13,7 @@ from meshkit.report.formatting import format_duration
 from meshkit.report.html.components import badge, bullets, section, sign
 from meshkit.report.html.layers import layers
 from meshkit.report.html.markup import Markup, tag
+from meshkit.report.html.outages import list_outages
 from meshkit.report.html.pairs import describe_series
 from meshkit.report.html.trace import hops
 from meshkit.report.trace import SIGNS as FINDING_SIGNS
@@ -63,6 +64,7 @@ def path_view(
         *_trace(jobs.get("trace"), seen.now),
         _measured(jobs.get("probes"), seen.now),
         section("History", tag("nav", choices, class_="periods"), tag("div", charts, class_="card")),
+        None if isinstance(history, str) else section("Outages", list_outages(history)),
         section("Opposite direction", tag("p", _describe(back), " ", _link(back))) if back else None,
     )
 

@@ -21,7 +21,7 @@ from meshkit.kubernetes import secret_text
 from meshkit.pki import inspect
 from meshkit.probes.control import schedules
 from meshkit.probes.mechanisms.http import HttpTarget
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 
 CA, SERVER = (Ref("Secret", name, "consul") for name in ("meshkit-ca", "meshkit-server-cert"))
 
@@ -70,7 +70,7 @@ def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
 
 def test_schedule_that_cannot_be_changed_does_not_stop_rotation(mesh: FakeFederation) -> None:
     old = read_ca(mesh)
-    mesh_schedules.deploy_schedule(mesh.context(), (ProbeSpec("often", every_s=10.0),))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((ProbeSpec("often", every_s=10.0),)))
     mesh.wan.helms["eks"].leave(schedules.SCHEDULE_RELEASE, "consul", "pending-upgrade", foreign=True)
 
     runner.run(mesh.context(), STEPS)

@@ -51,6 +51,8 @@ class FakeKubernetes(Fake):
 
     tokens: set[str] = field(default_factory=lambda: {TOKEN})
     maps: dict[str, dict[str, Any]] = field(default_factory=dict)
+    objects: dict[str, Any] = field(default_factory=dict)
+    """Other objects and lists by their paths."""
     version: int = 0
 
     def reply(self, method: str, path: str, headers: Any, body: bytes) -> Reply:
@@ -59,7 +61,7 @@ class FakeKubernetes(Fake):
         where = urlsplit(path)
         prefix = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
         if not where.path.startswith(prefix):
-            return 404, _status("no such path")
+            return _found(self.objects.get(where.path))
         name = unquote(where.path[len(prefix) :].lstrip("/"))
         with self.lock:
             if method == "GET":
@@ -92,9 +94,12 @@ class FakeKubernetes(Fake):
         self.maps[name] = stored
         return stored
 
-    def schedule(self, probes: list[dict[str, Any]], window_s: float = 1.0) -> None:
+    def schedule(self, probes: list[dict[str, Any]], window_s: float = 1.0, **more: Any) -> None:
         """Store a schedule for the agent."""
-        self.set("mesh-probe-schedule", {"data": {"probes.json": json.dumps({"probes": probes, "window_s": window_s})}})
+        self.set(
+            "mesh-probe-schedule",
+            {"data": {"probes.json": json.dumps({"probes": probes, "window_s": window_s, **more})}},
+        )
 
     def schedule_job(self, name: str, probes: list[dict[str, Any]], every_s: float) -> None:
         """Store the schedule's only CronJob, as the chart does."""

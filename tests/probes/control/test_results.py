@@ -15,7 +15,7 @@ from meshkit.backends.base.kube import Ref
 from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules
 from meshkit.probes.probe import Series
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Sample
 from meshkit.probes.summary import Summary
 
@@ -88,7 +88,9 @@ def test_old_results_are_omitted(mesh: FakeFederation) -> None:
     ],
 )
 def test_invalid_schedule_affects_only_its_cluster(mesh: FakeFederation, data: dict[str, str]) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (ProbeSpec("clouds", layers=("network",), expect=("loss<1%",)),))
+    mesh_schedules.deploy_schedule(
+        mesh.context(), ScheduleSpec((ProbeSpec("clouds", layers=("network",), expect=("loss<1%",)),))
+    )
     ref = Ref("ConfigMap", schedules.SCHEDULE_RELEASE, "consul")
     if "expect" in data:
         found = mesh.clusters["eks"].get(ref)

@@ -19,7 +19,7 @@ from meshkit.federation import runner
 from meshkit.federation.config_entries import service_intentions, temporary_intentions
 from meshkit.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import schedules
-from meshkit.probes.probe_spec import CRON_INTERVALS_S, ProbeSpec
+from meshkit.probes.probe_spec import CRON_INTERVALS_S, ProbeSpec, ScheduleSpec
 
 CLOUDS = ProbeSpec("clouds", every_s=10.0)
 NIGHTLY = ProbeSpec("nightly", every_s=3600.0)
@@ -35,7 +35,7 @@ def release(mesh: FakeFederation, name: str) -> object:
 
 
 def test_schedule_is_installed_in_all_clusters(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     found = schedules.read_schedules(mesh.context())
     assert {name: schedule.wanted for name, schedule in found.items()} == {"aks": (CLOUDS,), "eks": (CLOUDS,)}
     assert [probe.series.probe for probe in found["aks"].probes] == ["network", "gateway", "rpc", "mesh"]
@@ -43,7 +43,7 @@ def test_schedule_is_installed_in_all_clusters(mesh: FakeFederation) -> None:
 
 def test_rare_probes_become_cron_jobs(mesh: FakeFederation) -> None:
     """Probes with long intervals run in a CronJob. The job connects to the mesh through the agent's Service."""
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS, NIGHTLY))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS, NIGHTLY)))
     values = mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
     assert len(values["probes"]) == len(values["jobs"][0]["probes"]) == 4
     (job,) = values["jobs"]
@@ -54,7 +54,9 @@ def test_rare_probes_become_cron_jobs(mesh: FakeFederation) -> None:
 
 
 def test_similar_names_dont_mix_probes(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (ProbeSpec("a", every_s=3600.0), ProbeSpec("a/b", every_s=3600.0)))
+    mesh_schedules.deploy_schedule(
+        mesh.context(), ScheduleSpec((ProbeSpec("a", every_s=3600.0), ProbeSpec("a/b", every_s=3600.0)))
+    )
     values = mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
     found = {job["name"]: [probe["id"] for probe in job["probes"]] for job in values["jobs"]}
     assert {name: len(ids) for name, ids in found.items()} == {"a": 4, "a/b": 4}
@@ -62,7 +64,7 @@ def test_similar_names_dont_mix_probes(mesh: FakeFederation) -> None:
 
 
 def test_values_contain_no_secrets(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS, NIGHTLY))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS, NIGHTLY)))
     secrets = mesh.state.secrets()
     assert secrets
     text = json.dumps(mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul"))
@@ -72,7 +74,7 @@ def test_values_contain_no_secrets(mesh: FakeFederation) -> None:
 def test_intentions_are_removed_with_the_schedule(mesh: FakeFederation) -> None:
     service_intentions.write(mesh.context(), config_entries.Intention("web", "mesh-probe-eks", "allow"))
     before = intentions(mesh)
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     assert intentions(mesh) == before | {"mesh-probe-aks>mesh-probe-eks", "mesh-probe-eks>mesh-probe-aks"}
     assert mesh_schedules.remove_schedule(plans.for_schedule(mesh.context()))
     assert intentions(mesh) == before
@@ -82,10 +84,10 @@ def test_intentions_are_removed_with_the_schedule(mesh: FakeFederation) -> None:
 
 @pytest.mark.parametrize("action", ["allow", "deny"])
 def test_user_intention_is_kept(mesh: FakeFederation, action: Any) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     theirs = config_entries.Intention("mesh-probe-aks", "mesh-probe-eks", action)
     service_intentions.write(mesh.context(), theirs)
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     mesh_schedules.remove_schedule(plans.for_schedule(mesh.context()))
     assert theirs in service_intentions.list_intentions(mesh.context())
     assert "mesh-probe-eks>mesh-probe-aks" not in intentions(mesh)
@@ -93,17 +95,19 @@ def test_user_intention_is_kept(mesh: FakeFederation, action: Any) -> None:
 
 def test_unused_intentions_are_removed(mesh: FakeFederation) -> None:
     before = intentions(mesh)
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
-    mesh_schedules.deploy_schedule(plans.for_schedule(mesh.context()), (replace(CLOUDS, sources=("aks",)),))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
+    mesh_schedules.deploy_schedule(
+        plans.for_schedule(mesh.context()), ScheduleSpec((replace(CLOUDS, sources=("aks",)),))
+    )
     assert intentions(mesh) == before | {"mesh-probe-aks>mesh-probe-eks"}
-    mesh_schedules.deploy_schedule(mesh.context(), (replace(CLOUDS, layers=("network",)),))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((replace(CLOUDS, layers=("network",)),)))
     assert intentions(mesh) == before
 
 
 def test_old_intentions_are_removed_after_agents_use_the_new_schedule(
     mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     before = intentions(mesh)
     install, during = helm_releases.install, list[set[str]]()
 
@@ -112,7 +116,7 @@ def test_old_intentions_are_removed_after_agents_use_the_new_schedule(
         install(*args)
 
     monkeypatch.setattr(helm_releases, "install", watched)
-    mesh_schedules.deploy_schedule(mesh.context(), (replace(CLOUDS, layers=("network",)),))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((replace(CLOUDS, layers=("network",)),)))
     assert before in during
     assert intentions(mesh) < before
 
@@ -123,23 +127,23 @@ def test_schedule_takes_over_intentions_of_a_run(mesh: FakeFederation) -> None:
     with temporary_intentions.allow_temporarily(
         context, context.federation.pairs, temporary_intentions.create_run_owner(context, 60.0)
     ):
-        mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+        mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     assert intentions(mesh) == before | {"mesh-probe-aks>mesh-probe-eks", "mesh-probe-eks>mesh-probe-aks"}
     mesh_schedules.remove_schedule(plans.for_schedule(mesh.context()))
     assert intentions(mesh) == before
 
 
 def test_federate_keeps_schedule(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     runner.run(mesh.context())
     assert schedules.read_schedules(mesh.context()).keys() == {"aks", "eks"}
     assert "mesh-probe-aks>mesh-probe-eks" in intentions(mesh)
 
 
 def test_new_schedule_replaces_old_one(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     one_way = ProbeSpec("clouds", sources=("aks",), layers=("network",))
-    mesh_schedules.deploy_schedule(plans.for_schedule(mesh.context()), (one_way,))
+    mesh_schedules.deploy_schedule(plans.for_schedule(mesh.context()), ScheduleSpec((one_way,)))
     assert list(schedules.read_schedules(mesh.context())) == ["aks"]
     assert release(mesh, "eks") is None
 
@@ -149,10 +153,10 @@ def test_unreachable_cluster_doesnt_block_others(mesh: FakeFederation, away: str
     (other,) = {"aks", "eks"} - {away}
     mesh.clusters[away].faults.unreachable = True
     with pytest.raises(MeshkitError, match=away):
-        mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+        mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     assert release(mesh, other) is not None
     mesh.clusters[away].faults.unreachable = False
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     mesh.clusters[away].faults.unreachable = True
     with pytest.raises(MeshkitError, match=away):
         mesh_schedules.remove_schedule(plans.for_schedule(mesh.context()))
@@ -163,7 +167,7 @@ def test_unreachable_cluster_doesnt_block_others(mesh: FakeFederation, away: str
 
 
 def test_invalid_schedule_is_reported(mesh: FakeFederation) -> None:
-    mesh_schedules.deploy_schedule(mesh.context(), (CLOUDS,))
+    mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec((CLOUDS,)))
     mesh.clusters["eks"].patch(Ref("ConfigMap", schedules.SCHEDULE_RELEASE, "consul"), {"data": {"wanted.json": "{"}})
     with pytest.raises(MeshkitError, match="eks: can't parse the schedule in the cluster"):
         schedules.read_schedules(mesh.context())

@@ -69,7 +69,7 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def loaded(path: Path, text: str | bytes, datacenters: Sequence[str] = DATACENTERS) -> tuple[ProbeSpec, ...]:
     path.write_bytes(text if isinstance(text, bytes) else text.encode(errors="surrogatepass"))
-    return probes.load(path, datacenters)
+    return probes.load(path, datacenters).entries
 
 
 def refused(path: Path, text: str | bytes, datacenters: Sequence[str] = DATACENTERS) -> UsageError:
@@ -447,7 +447,7 @@ CHANGES = st.lists(st.tuples(st.integers(0, len(FULL)), st.integers(0, 12), PIEC
 def check_outcome(path: Path, content: bytes) -> None:
     path.write_bytes(content)
     try:
-        wanted = probes.load(path, DATACENTERS)
+        wanted = probes.load(path, DATACENTERS).entries
     except UsageError as error:
         check_refusal(error)
     else:

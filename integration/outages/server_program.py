@@ -1,0 +1,44 @@
+"""Serve a page that fails on request, and receive notifications. This program runs in a pod."""
+
+import json
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+DELAYS_S = {"slow": 1.0, "silent": 5.0}
+STATE = {"mode": "ok", "messages": []}
+
+
+class Handler(BaseHTTPRequestHandler):
+    """``/mode/NAME`` changes how ``/`` and POST respond, and ``/messages`` returns the bodies of all POSTs."""
+
+    def do_GET(self):
+        mode = STATE["mode"]
+        if self.path.startswith("/mode/"):
+            STATE["mode"] = self.path.removeprefix("/mode/")
+        elif self.path == "/":
+            time.sleep(DELAYS_S.get(mode, 0))
+            while mode == "leaking":
+                STATE.setdefault("leak", []).append(b"x" * 10_000_000)
+        body = json.dumps(STATE["messages"]) if self.path == "/messages" else ""
+        self.respond(503 if (self.path, mode) == ("/", "failing") else 200, body)
+
+    def do_POST(self):
+        message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if STATE["mode"] == "silent":
+            time.sleep(30)
+            return
+        STATE["messages"].append(message)
+        self.respond(200, "ok")
+
+    def respond(self, status, body):
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def log_message(self, *_):
+        pass
+
+
+if __name__ == "__main__":
+    ThreadingHTTPServer(("", 8080), Handler).serve_forever()

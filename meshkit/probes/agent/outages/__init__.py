@@ -1,0 +1,1 @@
+"""Record the outages that an agent sees, with their evidence, and report them to a webhook."""

@@ -1,0 +1,63 @@
+"""Check a schedule's webhook before its installation, and let the agents send a test message."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterable
+
+from meshkit.errors import MeshkitError, UsageError
+from meshkit.fleet.cluster import Cluster, PlainCluster
+from meshkit.fleet.session import AnySession
+from meshkit.probes.agent.outages import receiver
+from meshkit.probes.agent.outages.receiver import Receiver
+from meshkit.probes.control import schedule_secrets, schedules, sources
+from meshkit.probes.control.agent_names import AGENT_CONTAINER
+from meshkit.probes.control.agent_program import AGENT
+from meshkit.probes.outages.settings import Webhook
+
+COMMAND = tuple(AGENT.create_command("notify", "--config", "/config/agent.json"))
+TIMEOUT_S = 2 * receiver.TIMEOUT_S + 30.0
+
+
+def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Cluster]) -> None:
+    """Raise UsageError unless each of these clusters has a valid URL, and an agent that can send messages."""
+    if webhook is None:
+        return
+
+    def check_cluster(cluster: Cluster) -> None:
+        secret = schedule_secrets.require(session, cluster, webhook.url)
+        try:
+            Receiver.parse(webhook, secret)
+        except MeshkitError as error:
+            raise UsageError(
+                error.text, schedule_secrets.create_hint(cluster, webhook.url), scope=cluster.name
+            ) from None
+        if not isinstance(cluster, PlainCluster) and "webhook" not in sources.read_page(session, cluster, "/health"):
+            hint = "upgrade the mesh probes: meshkit federate"
+            raise UsageError("the mesh probe is too old to send notifications", hint, scope=cluster.name)
+
+    session.each(check_cluster, clusters)
+
+
+def send_test(session: AnySession) -> tuple[str, ...]:
+    """Send a test message from each cluster whose schedule has a webhook, and return these clusters."""
+    sent = session.each(lambda cluster: _send_test(session, cluster))
+    if not any(sent.values()):
+        hint = "add the key webhook to your probes.yaml. To see an example, run: meshkit probe schedule --help"
+        raise MeshkitError("found no schedule with a webhook", hint)
+    return tuple(name for name in sent if sent[name])
+
+
+def _send_test(session: AnySession, cluster: Cluster) -> bool:
+    found = schedules.read_schedule(session, cluster)
+    if found is None or found.outages.webhook is None:
+        return False
+    pod = sources.find_agent_pod(session, cluster)
+    with session.kube[cluster.name].exec(pod, cluster.namespace, AGENT_CONTAINER, COMMAND) as execution:
+        execution.send(b"send\n")
+        lines = list(execution.lines(time.monotonic() + TIMEOUT_S, lambda: False))
+    if problem := json.loads(lines[-1])["error"]:
+        hint = f"repair the receiver, or {schedule_secrets.create_hint(cluster, found.outages.webhook.url)}"
+        raise MeshkitError(problem, hint, scope=cluster.name)
+    return True

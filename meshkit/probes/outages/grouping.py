@@ -1,0 +1,184 @@
+"""Group episodes into outages, so that one fault is one outage, and a lasting fault hides no later one."""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+
+from meshkit.probes.layers import GATEWAY, LAYERS, NETWORK
+from meshkit.probes.outages.addresses import get_namespace
+from meshkit.probes.outages.detector import CALM_S
+from meshkit.probes.outages.outage import AFTERMATH_S, Outage
+from meshkit.probes.outages.records import Episode, Evidence, Records
+
+SPREAD_S = 10.0
+"""The time in which one fault reaches all of its paths, with the differences between the clusters' clocks."""
+MAX_INTERVAL_S = 60.0
+"""Rarer probes of different paths don't show whether they began to fail together."""
+
+# Changes count from this long before an outage until this long after its start. Kubernetes reports a lost node after
+# up to a minute.
+BEFORE_S = 300.0
+AFTER_S = 75.0
+MAX_EVIDENCE = 10
+
+
+class _Group:
+    """The episodes of an outage so far."""
+
+    def __init__(self, first: Episode) -> None:
+        self.began = first.began
+        self.until = first.until
+        self.is_lasting = False
+        self.episodes: list[Episode] = []
+        self.side_episodes: list[Episode] = []
+        self.traits: set[object] = set()
+        self._by_place: dict[object, list[Episode]] = defaultdict(list)
+        self.add(first)
+
+    def add(self, episode: Episode) -> None:
+        self.episodes.append(episode)
+        self.until = max(self.until, episode.until)
+        self.is_lasting |= not episode.ended
+        self.traits.update(_list_traits(episode))
+        self._by_place[_get_place(episode)].append(episode)
+
+    def accepts(self, episode: Episode) -> bool:
+        """Return whether a later episode has begun together with this group, or follows from one of its episodes."""
+        is_simultaneous = episode.began - self.began <= SPREAD_S + min(episode.precision_s, MAX_INTERVAL_S)
+        if is_simultaneous and not self.traits.isdisjoint(_list_traits(episode)):
+            return True
+        return any(_is_consequence(episode, earlier) for earlier in self._by_place.get(_get_place(episode), ()))
+
+    def surrounds(self, episode: Episode) -> bool:
+        """Return whether an episode on one of this group's paths lies within the group's time."""
+        is_within = episode.began >= self.began - CALM_S and episode.until <= self.until + CALM_S
+        return is_within and _get_place(episode) in self._by_place
+
+
+def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
+    """Return the outages that last or have ended after ``since``, oldest first."""
+    episodes = sorted(records.episodes, key=lambda each: (each.began, each.key))
+    losses = _index(_group(each for each in episodes if each.kind == "loss"))
+    failures = []
+    brief = []
+    for each in episodes:
+        if each.kind == "down":
+            is_chance = any(_is_part_of_loss(each, loss) for loss in losses[_get_place(each)])
+            (brief if is_chance else failures).append(each)
+    critical = _group(failures)
+    warnings = _group(_attach(critical, [each for each in episodes if each.kind in ("loss", "slow")]))
+    others = _group(_attach([*warnings, *critical], brief))
+    unmet = _group(each for each in episodes if each.kind == "unmet")
+    evidence = sorted(records.evidence, key=lambda each: each.at)
+    groups = sorted([*critical, *warnings, *others, *unmet], key=lambda group: group.began)
+    return [_create_outage(group, evidence) for group in groups if group.is_lasting or group.until >= since]
+
+
+def _group(episodes: Iterable[Episode]) -> list[_Group]:
+    """Group episodes that are sorted by their start."""
+    groups: list[_Group] = []
+    current: list[_Group] = []
+    for episode in episodes:
+        current = [group for group in current if group.is_lasting or episode.began <= group.until + CALM_S]
+        if found := next((group for group in reversed(current) if group.accepts(episode)), None):
+            found.add(episode)
+        else:
+            groups.append(_Group(episode))
+            current.append(groups[-1])
+    return groups
+
+
+def _attach(groups: Sequence[_Group], episodes: Sequence[Episode]) -> Iterator[Episode]:
+    """Add each episode to a group that surrounds it and explains it. Yield the other episodes."""
+    by_place = _index(groups)
+    for episode in episodes:
+        around = (group for group in by_place[_get_place(episode)] if group.surrounds(episode))
+        if found := next((group for group in around if episode.kind == "down" or _can_hide(group, episode)), None):
+            found.side_episodes.append(episode)
+        else:
+            yield episode
+
+
+def _can_hide(group: _Group, episode: Episode) -> bool:
+    """Return whether loss or latency belongs to a failure. It doesn't if it begins in the middle of a long one."""
+    is_at_end = not group.is_lasting and abs(episode.began - group.until) <= CALM_S
+    is_flapping = any(each.series == episode.series for each in group.episodes)
+    return episode.began <= group.began + AFTERMATH_S or is_at_end or is_flapping
+
+
+def _index(groups: Iterable[_Group]) -> dict[object, list[_Group]]:
+    by_place: dict[object, list[_Group]] = defaultdict(list)
+    for group in groups:
+        for place in set(map(_get_place, group.episodes)):
+            by_place[place].append(group)
+    return by_place
+
+
+def _get_place(episode: Episode) -> object:
+    """Return the pair of clusters in any direction, or the name of a target that is in no cluster."""
+    series = episode.series
+    return series.service if series.destination == series.service else frozenset((series.source, series.destination))
+
+
+def _list_traits(episode: Episode) -> Iterator[object]:
+    """Yield what an episode can have in common with another one of the same fault."""
+    series = episode.series
+    if episode.kind == "unmet":
+        yield series.target, episode.reason
+        return
+    yield series.destination
+    yield series.source, episode.reason
+    if series.probe in LAYERS:
+        yield series.source
+
+
+def _is_consequence(episode: Episode, earlier: Episode) -> bool:
+    """Return whether an earlier episode in the same place explains an episode."""
+    if earlier.ended and episode.began > earlier.ended + CALM_S:
+        return False
+    series = episode.series
+    before = earlier.series
+    if series.source != before.source and episode.began - earlier.began > AFTERMATH_S + episode.precision_s:
+        return False
+    if episode.kind == "unmet":
+        return (series.target, episode.reason) == (before.target, earlier.reason)
+    if series.probe in LAYERS and before.probe in LAYERS:
+        is_above_gateway = before.probe == GATEWAY and series.probe != NETWORK
+        return episode.kind != "down" or is_above_gateway or before.probe in (NETWORK, series.probe)
+    return before.probe == NETWORK or (series.target, series.probe) == (before.target, before.probe)
+
+
+def _is_part_of_loss(failure: Episode, loss: _Group) -> bool:
+    """Return whether consecutive failures were chance, within a much longer period of loss on their path."""
+    is_brief = failure.longest_s < min(CALM_S, (loss.until - loss.began) / 2)
+    return (
+        is_brief
+        and loss.surrounds(failure)
+        and any(each.series.probe in (NETWORK, GATEWAY) or each.series == failure.series for each in loss.episodes)
+    )
+
+
+def _create_outage(group: _Group, evidence: Sequence[Evidence]) -> Outage:
+    """Add the evidence, which is sorted by time. Of too many changes, keep those closest to the start."""
+
+    def select(begin: float, end: float) -> Sequence[Evidence]:
+        first = bisect_left(evidence, begin, key=lambda each: each.at)
+        return evidence[first : bisect_right(evidence, end, key=lambda each: each.at)]
+
+    paths = {(each.series.source, each.series.destination) for each in group.episodes}
+    clusters = {name for path in paths for name in path}
+    scopes = {"", *(get_namespace(each.host) for each in group.episodes)}
+    changes: dict[tuple[str, str], Evidence] = {}
+    for each in sorted(select(group.began - BEFORE_S, group.began + AFTER_S), key=lambda e: abs(e.at - group.began)):
+        if each.kind != "effect" and each.cluster in clusters and each.scope in scopes:
+            changes.setdefault(("" if each.kind == "command" else each.cluster, each.text), each)
+    during = select(group.began, group.until + SPREAD_S)
+    effects = {each.text: each for each in during if each.kind == "effect" and (each.cluster, each.scope) in paths}
+    return Outage(
+        episodes=group.episodes,
+        side_episodes=group.side_episodes,
+        coincidences=sorted(list(changes.values())[:MAX_EVIDENCE], key=lambda each: each.at),
+        effects=list(effects.values())[:MAX_EVIDENCE],
+    )

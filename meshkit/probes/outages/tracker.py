@@ -1,0 +1,131 @@
+"""Decide which probes of a series have failed, have lost a packet or were slow, and pass them to the detectors."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+
+from meshkit.probes.outages.detector import Detector, Observation, Rule
+from meshkit.probes.outages.records import Episode, Kind
+from meshkit.probes.outages.tolerance import Tolerance
+from meshkit.probes.probe import Probe
+from meshkit.probes.reasons import OK, PROBER_FAULTS
+
+# With 0.1% of loss in each direction and a probe each second, chance meets these rules about once in three months.
+DOWN = Rule("down", probes=2, span_s=1.5)
+LOSS = Rule("loss", probes=4, gap=20)
+SLOW = Rule("slow", probes=3, span_s=9.5)
+
+NEW_USUAL_S = 3600.0
+"""A latency that stays high for this long becomes the usual one."""
+
+# A slow probe exceeds the usual latency by all of these: a share, a number of mean deviations (as in RFC 6298), and a
+# time. Only the kernel's round trips are free of the delays in busy processes.
+SLOW_SHARE = 0.5
+DEVIATIONS = 4
+KERNEL_MARGIN_S = 0.02
+MARGIN_S = 0.1
+FIRST_PROBES = 5
+AVERAGED_PROBES = 60
+
+
+class UsualLatency:
+    """The moving average of a series' latency, and its mean deviation."""
+
+    def __init__(self, mean_s: float = 0.0) -> None:
+        self.mean_s = mean_s
+        self._deviation_s = 0.0
+        self._count = AVERAGED_PROBES if mean_s else 0
+
+    def get_limit_s(self, probe: Observation) -> float:
+        """Return the latency above which a probe is slow."""
+        if self._count < FIRST_PROBES:
+            return math.inf
+        margin_s = KERNEL_MARGIN_S if probe.is_from_kernel else MARGIN_S
+        return self.mean_s + max(SLOW_SHARE * self.mean_s, DEVIATIONS * self._deviation_s, margin_s)
+
+    def add(self, latency_s: float) -> None:
+        """Add a probe's latency."""
+        self._count = min(self._count + 1, AVERAGED_PROBES)
+        self.mean_s += (latency_s - self.mean_s) / self._count
+        self._deviation_s += (abs(latency_s - self.mean_s) - self._deviation_s) / self._count
+
+
+class SeriesTracker:
+    """Follows the probes of one series. ``unusable`` is the first of the latest probes that the agent couldn't send."""
+
+    def __init__(self, probes: Sequence[Probe], create: Callable[[Kind, float], Episode]) -> None:
+        self._tolerance = Tolerance.parse(text for probe in probes for text in probe.expect)
+        self.down = Detector(replace(DOWN, probes=max(DOWN.probes, self._tolerance.unlikely_streak)), create)
+        self._loss = Detector(LOSS, create)
+        self._slow = Detector(SLOW, create)
+        self._usual = UsualLatency()
+        self._overtakers = sum(int(probe.timeout_s / probe.interval_s) for probe in probes) + len(probes) - 1
+        self._waiting: list[Observation] = []
+        self.unusable: Observation | None = None
+
+    def resume(self, episode: Episode) -> None:
+        """Continue an episode of an earlier process or schedule."""
+        for detector in (self.down, self._loss, self._slow):
+            if detector.rule.kind == episode.kind:
+                detector.resume(episode)
+        if episode.usual_s:
+            self._usual = UsualLatency(episode.usual_s)
+
+    def add(self, probe: Observation) -> None:
+        """Add a finished probe. It counts as soon as no earlier probe can still be running."""
+        if probe.reason in PROBER_FAULTS:
+            self.unusable = self.unusable or probe
+            return
+        self.unusable = None
+        heapq.heappush(self._waiting, probe)
+        if len(self._waiting) > self._overtakers:
+            self._evaluate(heapq.heappop(self._waiting))
+
+    def _evaluate(self, probe: Observation) -> None:
+        has_failed = self._tolerance.is_failure(probe.reason)
+        was_down = self.down.is_active
+        self.down.add(probe, is_bad=has_failed)
+        is_explained = (was_down or self.down.is_active) and not self._is_lossy()
+        if is_explained and not self._loss.is_active:
+            self._loss.streak = None
+        is_lost = (has_failed or probe.is_resent) and not is_explained
+        self._loss.add(probe, is_bad=is_lost and not self._tolerance.allows_loss)
+        if probe.reason == OK and not probe.is_resent:
+            self._add_latency(probe)
+        elif self.down.is_active:
+            self._slow.add(probe, is_bad=False)
+
+    def _is_lossy(self) -> bool:
+        """Return whether packets were lost before the latest failures, which are still few enough to be chance."""
+        lost = self._loss.streak
+        failed = self.down.streak
+        if lost is None or failed is None:
+            return lost is not None
+        return lost.began < failed.began and failed.reasons.total() < LOSS.probes - 1
+
+    def _add_latency(self, probe: Observation) -> None:
+        limit_s = self._usual.get_limit_s(probe)
+        is_slow = probe.latency_s > limit_s
+        if not (is_slow and self._slow.streak):  # the limit must not follow a streak
+            self._usual.add(min(probe.latency_s, limit_s))
+        self._slow.add(probe, is_bad=is_slow)
+        episode = self._slow.episode
+        if episode and self._slow.is_active:
+            episode.usual_s = episode.usual_s or self._usual.mean_s
+            mean_s = episode.latency_s or probe.latency_s
+            episode.latency_s = mean_s + (probe.latency_s - mean_s) / episode.bad
+            if episode.longest_s >= NEW_USUAL_S:
+                self._usual = UsualLatency()
+                self._slow.close()
+
+
+def confirm_layers(trackers: Iterable[SeriesTracker]) -> None:
+    """Count the failures on all layers of a path together. A short fault may hit only one probe of each layer."""
+    failing = [each.down for each in trackers if each.down.streak and each.down.rule == DOWN]
+    times = [time for each in failing if each.streak for time in (each.streak.began, each.streak.last)]
+    if len(failing) >= DOWN.probes and max(times) - min(times) >= DOWN.span_s:
+        for detector in failing:
+            detector.confirm()

@@ -1,0 +1,131 @@
+"""Run the ledgers of several agents with a virtual clock and scripted faults."""
+
+import json
+import math
+from dataclasses import dataclass, field
+
+from meshkit.probes.agent.outages.ledger import Ledger
+from meshkit.probes.agent.outages.messages import Sender
+from meshkit.probes.agent.outages.storage import Ongoing
+from meshkit.probes.engine import get_offset_s
+from meshkit.probes.layers import LAYERS
+from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.outages import texts
+from meshkit.probes.outages.detector import Observation
+from meshkit.probes.outages.grouping import find_outages
+from meshkit.probes.outages.records import Records
+from meshkit.probes.outages.settings import Webhook
+from meshkit.probes.probe import Probe, Series
+from meshkit.probes.secret_references import SecretReference
+
+START = 1_790_000_000.0 - 800
+"""21 Sep 2026, 14:00:00 UTC. The other times in tests are seconds after it."""
+WEBHOOK = Webhook(SecretReference("hook", "url"), "slack")
+STEP_S = 5
+
+
+def layers(*names, every_s=10.0, expect=()):
+    pairs = [(here, there) for here in names for there in names if here != there]
+    series = [Series(here, there, f"mesh-probe-{there}", layer) for here, there in pairs for layer in LAYERS]
+    return [Probe(str(each), each, TcpTarget("192.0.2.1", 443), every_s, expect=expect) for each in series]
+
+
+def target(name, source="aks", every_s=10.0, expect=()):
+    series = Series(source, name, name, "http")
+    return Probe(str(series), series, TcpTarget(f"{name}.shop.svc", 80), every_s, expect=expect)
+
+
+@dataclass
+class Fault:
+    """Changes the probes that have all of ``names`` in their series, whenever ``hits`` returns True."""
+
+    began: float
+    ended: float = math.inf
+    names: tuple = ()
+    reason: str = "timeout_connect"
+    result: dict = field(default_factory=dict)
+    hits: object = lambda: True
+
+    def applies(self, series, at):
+        return self.began <= at < self.ended and all(name in str(series) for name in self.names) and self.hits()
+
+
+class Simulation:
+    """The agents of all sources of some probes."""
+
+    def __init__(self, probes, *faults, webhook=WEBHOOK):
+        self.faults = faults
+        self.webhook = webhook
+        self.now = 0
+        self.past = []
+        self.states = []
+        self._running = []
+        self.ledgers = {each.series.source: Ledger(Ongoing(START), (), self._get_time) for each in probes}
+        self.set_schedule(probes)
+
+    def set_schedule(self, probes):
+        self.probes = probes
+        for name, ledger in self.ledgers.items():
+            ledger.recorder.set_schedule({each.series: [each] for each in probes if each.series.source == name}, [])
+
+    def run(self, until):
+        while self.now < until:
+            self._running += [each for probe in self.probes for each in self._start(probe)]
+            self.now += STEP_S
+            self._running.sort(key=lambda each: each[1].ended)
+            while self._running and self._running[0][1].ended <= self._get_time():
+                series, probe = self._running.pop(0)
+                self.ledgers[series.source].recorder.add(series, probe)
+            for name, ledger in self.ledgers.items():
+                ledger.recorder.set_expectations(self.states)
+                self.past += ledger.update(self.webhook, Sender(name, "mesh", "--federation mesh")).as_json()
+        return self
+
+    def restart(self, after_s):
+        self.now += after_s
+        self._running = []
+        for name, ledger in self.ledgers.items():
+            stored = Ongoing.parse(json.loads(json.dumps(ledger.ongoing.as_json())), self._get_time())
+            self.ledgers[name] = Ledger(stored, (), self._get_time)
+        self.set_schedule(self.probes)
+        return self
+
+    @property
+    def records(self):
+        return Records.parse([*self.past, *(line for each in self.ledgers.values() for line in each.ongoing.as_json())])
+
+    @property
+    def outages(self):
+        return find_outages(self.records)
+
+    @property
+    def summary(self):
+        return [f"{texts.format_paths(each.lowest)} {each.layer} {each.kind}" for each in self.outages]
+
+    @property
+    def lines(self):
+        now = self._get_time()
+        parts = [(texts.describe(each, now, has_mesh=True), *texts.list_details(each, now)) for each in self.outages]
+        return [line for part in parts for line in part]
+
+    @property
+    def messages(self):
+        return self.ledgers["aks"].notifier.waiting
+
+    @property
+    def titles(self):
+        return [each.title for each in self.messages]
+
+    def _get_time(self):
+        return START + self.now
+
+    def _start(self, probe):
+        at = self.now + (get_offset_s(probe) - self.now) % probe.interval_s
+        while at < self.now + STEP_S:
+            result = Observation(START + at, START + at + 0.07, "ok", latency_s=0.07, is_from_kernel=True)
+            if fault := next((each for each in self.faults if each.applies(probe.series, at)), None):
+                result = result._replace(reason=fault.reason, **fault.result)
+            if result.reason.startswith("timeout"):
+                result = result._replace(ended=result.began + probe.timeout_s)
+            yield probe.series, result
+            at += probe.interval_s

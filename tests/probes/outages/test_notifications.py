@@ -1,0 +1,158 @@
+"""Test which messages agents create, and how they send them."""
+
+import base64
+import json
+from dataclasses import dataclass, field, replace
+
+import pytest
+
+from meshkit.errors import MeshkitError
+from meshkit.probes.agent.chunks import read_results
+from meshkit.probes.agent.outages import notifier
+from meshkit.probes.agent.outages.messages import Sender
+from meshkit.probes.agent.outages.receiver import Receiver, RejectedError
+from meshkit.probes.agent.outages.storage import check_line
+from probes import responders
+from probes.agent import tls
+from probes.agent.agents import Agent, probe, until
+from probes.agent.servers import Fake, FakeKubernetes, serving
+from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
+
+PAIR = layers("aks", "eks")
+BOTH = ["Outage: aks → eks (network)", "Resolved: aks → eks (network)"]
+MESSAGE = Sender("aks", "", "").create_test(START)
+SLOW = Fault(100, 600, reason="ok", result={"latency_s": 0.3})
+
+
+@dataclass
+class FakeReceiver(Fake):
+    """A webhook that stores each path, login and body."""
+
+    received: list = field(default_factory=list)
+
+    def reply(self, _method, path, headers, body):
+        self.received.append((path, headers.get("Authorization"), json.loads(body)))
+        return 200, b"ok"
+
+
+@pytest.fixture
+def hook(tmp_path):
+    fake = FakeReceiver()
+    with serving(fake, tmp_path):
+        yield fake
+
+
+def create_secret(url, *, has_ca=True):
+    values = {"url": url} | ({"ca.crt": tls.ca()} if has_ca else {})
+    return {"data": {key: base64.b64encode(value.encode()).decode() for key, value in values.items()}}
+
+
+def test_outage_has_two_messages_with_its_text_and_a_command():
+    run = Simulation(PAIR, Fault(60, 120)).run(90)
+    (first,) = run.messages
+    assert "ongoing)  aks → eks  network: connections to the gateway on TCP 443 timed out" in first.lines[0]
+    assert first.command.endswith("; meshkit trace aks/mesh-probe-aks eks/mesh-probe-eks --federation mesh")
+
+    assert run.run(1000).titles == BOTH
+    alerts = [each.as_alertmanager()["alerts"][0] for each in run.messages]
+    assert [each["status"] for each in alerts] == ["firing", "resolved"]
+    assert len({(each["fingerprint"], each["startsAt"]) for each in alerts}) == 1
+    assert run.ledgers["aks"].ongoing.records.episodes == []
+
+
+@pytest.mark.parametrize("period_s", [40, 90, 280])
+def test_flapping_path_sends_one_message(period_s):
+    run = Simulation(PAIR, *(Fault(at, at + 20) for at in range(60, 1300, period_s)))
+    assert run.run(1300).titles == BOTH[:1]
+    assert run.run(1900).titles == BOTH
+
+
+def test_open_alert_hides_no_other_fault():
+    run = Simulation([*PAIR, target("web")], Fault(30, names=(": rpc",)), Fault(100, names=("web",)), Fault(200))
+    assert run.run(260).titles == ["Outage: aks → eks (rpc)", "Outage: aks → web (network)", BOTH[0]]
+
+
+def test_warning_hides_no_failure():
+    assert Simulation(PAIR, Fault(200), SLOW).run(260).titles == ["Warning: aks → eks (network)", BOTH[0]]
+
+
+def test_warnings_can_be_turned_off():
+    run = Simulation(PAIR, SLOW, webhook=replace(WEBHOOK, warnings=False)).run(260)
+    assert (len(run.outages), run.messages) == (1, [])
+
+
+def test_queue_is_limited(monkeypatch):
+    monkeypatch.setattr(notifier, "MAX_WAITING", 2)
+    run = Simulation([target("web")], Fault(20, 50), Fault(500, 530)).run(900)
+    assert (len(run.messages), run.ledgers["aks"].notifier.dropped) == (2, 2)
+
+
+def test_text_from_target_is_no_markup():
+    detail = "``` <!channel> <https://evil.example|click> \x1b[2J"
+    run = Simulation([target("web")], Fault(20, reason="http_body", result={"detail": detail})).run(60)
+    body = run.messages[0].as_slack()
+    assert "&lt;!channel&gt;" in body["text"]
+    assert ("<" in json.dumps(body), "\x1b" in body["text"], body["text"].count("```")) == (False, False, 2)
+    assert {block["text"]["type"] for block in body["blocks"]} == {"plain_text"}
+
+
+def test_login_in_url_becomes_header(hook):
+    Receiver.parse(WEBHOOK, create_secret(hook.url.replace("//", "//a:b%40c@") + "?q=1\n")).send(MESSAGE)
+    assert hook.received == [("/?q=1", f"Basic {base64.b64encode(b'a:b@c').decode()}", MESSAGE.as_slack())]
+
+
+@pytest.mark.parametrize(("status", "is_final"), [(302, False), (400, True), (404, False), (429, False), (503, False)])
+def test_only_rejected_content_is_given_up(hook, status, is_final):
+    hook.fault = lambda _, path: (status, path.encode())
+    with pytest.raises(MeshkitError, match=str(status)) as caught:
+        Receiver.parse(WEBHOOK, create_secret(f"{hook.url}/canary")).send(MESSAGE)
+    assert (isinstance(caught.value, RejectedError), "canary" in caught.value.text) == (is_final, False)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "canary",
+        "ftp://localhost/canary",
+        "http://localhost:canary/",
+        "http://[canary",
+        "http://localhost/a canary",
+        "http://localhost:{echo}/canary",
+        "https://localhost:{echo}/canary",
+        "https://localhost:{hook}/canary",
+    ],
+)
+def test_errors_contain_no_part_of_url(hook, url):
+    with responders.tcp(lambda connection: connection.sendall(connection.recv(4096))) as echo:
+        secret = create_secret(url.format(echo=echo, hook=hook.port), has_ca=False)
+        with pytest.raises(MeshkitError) as caught:
+            Receiver.parse(WEBHOOK, secret).send(MESSAGE)
+    assert ("canary" in caught.value.text, "localhost" in caught.value.text) == (False, False)
+
+
+@pytest.mark.long
+def test_message_and_outage_outlast_killed_agent_and_failing_receiver(hook, tmp_path):
+    kubernetes = FakeKubernetes()
+    secret = "/api/v1/namespaces/consul/secrets/hook"
+    kubernetes.objects[secret] = create_secret(f"{hook.url}/canary")
+    hook.fault = lambda _, path: (503, b"") if path == "/canary" else None
+    webhook = {"url": {"secret": "hook", "key": "url"}, "format": "alertmanager"}
+    with serving(kubernetes, tmp_path), responders.tcp(lambda connection: connection.recv(1)) as port:
+        kubernetes.schedule([probe("open", port) | {"expect": ["refused"]}], outages={"webhook": webhook})
+        agent = Agent(tmp_path, kubernetes)
+        with agent.running():
+            until(lambda: "503" in agent.ask("/health")["webhook"].get("error", ""), "a failed message")
+            until(lambda: read_waiting(kubernetes), "a stored message")
+            before = agent.ask("/outages")
+            assert "canary" not in json.dumps([agent.events, before, agent.ask("/health")])
+        kubernetes.objects[secret] = create_secret(f"{hook.url}/new")
+        with agent.running():
+            until(lambda: not read_waiting(kubernetes), "a sent message")
+            after = agent.ask("/outages")
+
+    assert [(path, body["status"]) for path, _, body in hook.received] == [("/new", "firing")]
+    assert [line["begin"] for line in after["records"]] == [line["begin"] for line in before["records"]]
+
+
+def read_waiting(kubernetes):
+    return read_results(kubernetes.maps["mesh-probe-results-ongoing-0"], check_line).summaries[0]["notifier"]["waiting"]
