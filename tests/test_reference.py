@@ -162,7 +162,7 @@ def _render_keys(model: type[SchemaModel], old: str, *, without: Container[str] 
 
 def _show_default(key: str, field: FieldInfo) -> str:
     value = field.get_default(call_default_factory=True)
-    if key in {"every", "timeout"}:
+    if key in {"every", "timeout", "resolve_after"}:
         value = duration.format_duration(float(value))
     return f"`{str(value).lower() if isinstance(value, bool) else value}`" if value or value is False else ""
 
@@ -191,6 +191,8 @@ GENERATORS: Mapping[str, Callable[[str], str]] = {
         schema.DatacenterSchema, old, without=schema.FederationSchema.model_fields
     ),
     "probes-yaml": lambda old: _render_keys(probe_schema.ProbeSchema, old),
+    "probes-yaml-outages": lambda old: _render_keys(probe_schema.ScheduleSchema, old),
+    "probes-yaml-webhook": lambda old: _render_keys(probe_schema.WebhookSchema, old),
     "probes-yaml-mechanisms": _render_mechanisms,
 }
 

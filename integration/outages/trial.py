@@ -52,7 +52,7 @@ def measure(options):
 
 def draw(seed, count, clusters, longest_s):
     """Return faults of all kinds in turn. Short ones are more frequent, because they are harder to find."""
-    random = Random(seed)
+    random = Random(seed)  # noqa: S311 - a seed must repeat the faults
     names = [name for name, kind in KINDS.items() if kind.shortest_s <= longest_s]
     faults = []
     for name in islice(cycle(random.sample(names, len(names))), count):

@@ -1,4 +1,4 @@
-"""Run a web server, a webhook's receiver and scheduled probes in two clusters."""
+"""Run a web server, a webhook's receiver and scheduled probes in lab clusters."""
 
 import json
 import time
@@ -32,7 +32,7 @@ webhook:
 
 
 class World:
-    """Both clusters. With a ``namespace`` for the agents, there is no mesh."""
+    """One or two clusters. With a ``namespace`` for the agents, there is no mesh."""
 
     def __init__(self, lab, namespace=NAMESPACE):
         self.lab = lab
@@ -58,7 +58,8 @@ class World:
 
     def schedule(self, every_s, form="alertmanager", *, check=True):
         file = self.lab.kubeconfig.with_name("probes.yaml")
-        file.write_text(SCHEDULE.format(every_s=every_s, form=form))
+        lines = SCHEDULE.format(every_s=every_s, form=form).splitlines(keepends=True)
+        file.write_text("".join(line for line in lines if len(self.names) > 1 or "layers" not in line))
         return self.probe("schedule", "-f", str(file), "--yes", check=check)
 
     def probe(self, *arguments, check=True):
@@ -114,4 +115,4 @@ class World:
             spec = {"selector": {"app": app}, "ports": [{"port": 80, "targetPort": PORT, "appProtocol": "http"}]}
             manifests.append({"apiVersion": "v1", "kind": "Service", "metadata": {"name": app}, "spec": spec})
             manifests.append(pod(app, "", container=container))
-        Store(self.lab, *self.names).apply(name, SHOP, *manifests)
+        Store(self.lab, self.names[0], "".join(self.names[1:])).apply(name, SHOP, *manifests)

@@ -56,7 +56,10 @@ def problems(error: ValidationError, root: type[SchemaModel], hidden: Callable[[
     """Yield the problems of a document with the schema ``root``. Never show values of ``hidden`` keys."""
     for found in error.errors(include_url=False)[: MAX_PROBLEMS + 1]:
         where = tuple(str(part) for part in found["loc"])
-        yield Problem(where, _text(found, where, root, hidden), _hint(found))
+        text = _text(found, where, root, hidden)
+        if where and hidden(where) and "://" in where[-1]:  # a URL in the place of a key
+            where = where[:-1]
+        yield Problem(where, text, _hint(found))
 
 
 def format_value(value: Any) -> str:

@@ -103,7 +103,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     """Yield all objects except the Secrets and the traffic rules. The NetworkPolicy precedes the pods."""
     create = partial(create_object, name=PROXY, namespace=place.namespace)
     called = [each for each in federation.exposures if place in each.callers]
-    yield create("NetworkPolicy", spec=_create_policy(place, called, (*_list_scrapers(dc), dc.namespace)))
+    yield create("NetworkPolicy", spec=_create_policy(place, called, dc))
     yield create("ServiceAccount")
     yield create("Role", rules=proxy_account.create_rules())
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
@@ -160,17 +160,19 @@ def _create_scrape_annotations(dc: Datacenter) -> dict[str, str]:
     return {"prometheus.io/scrape": "true", "prometheus.io/port": str(AGENT_PORT)}
 
 
-def _create_policy(place: Place, called: Sequence[Exposure], monitoring: Sequence[str]) -> Manifest:
+def _create_policy(place: Place, called: Sequence[Exposure], dc: Datacenter) -> Manifest:
     """Return a policy that selects only the proxies. Their mesh port is open, because it needs a certificate."""
 
     def allow(namespaces: Iterable[str], ports: Iterable[int]) -> Manifest:
         peers = [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}} for name in namespaces]
         return {"from": peers, "ports": [{"port": port} for port in ports]}
 
+    for_agent = allow((dc.namespace, "kube-system", *_list_scrapers(dc)), [AGENT_PORT])
+    for_agent["from"][0]["podSelector"] = {"matchLabels": {"app": "mesh-probe"}}
     rules = [
         {"ports": [{"port": MESH_PORT}]},
         {"from": [{"podSelector": {}}]},
-        allow(("kube-system", *monitoring), [AGENT_PORT]),
+        for_agent,
     ]
     for each in called:
         numbers = [port.proxy_port for part in each.split() for port in part.ports]

@@ -117,9 +117,9 @@ class ProbeReport:
 
     @cached_property
     def down(self) -> frozenset[Series]:
-        """Series of a schedule that are down now."""
+        """Series of a schedule that are down now. Windows without records can't show that."""
         episodes = (each for outage in self.outages if outage.kind == "down" for each in outage.episodes)
-        return frozenset(each.series for each in episodes if not each.ended)
+        return frozenset(each.series for each in episodes if each.noticed and not each.ended)
 
     @property
     def silent(self) -> tuple[Series, ...]:

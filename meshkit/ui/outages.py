@@ -7,10 +7,10 @@ from typing import Any
 
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.session import AnySession
-from meshkit.probes.control import outage_records, results
+from meshkit.probes.control import outage_records, results, sources
 from meshkit.probes.outages.records import Records
 
-ESTIMATES_S = 60.0
+ALL_RESULTS_S = 60.0
 
 
 class OutageReader:
@@ -21,16 +21,23 @@ class OutageReader:
         self._cluster = cluster
         self._ask = ask
         self._period_s = period_s
-        self._estimates = Records()
-        self._estimated_at = 0.0
+        self._all = Records(), Records()
+        self._all_read_at = 0.0
 
     def read(self, now: float, *, with_estimates: bool) -> Records:
-        """Return the records of the period before ``now``."""
+        """Return the records of the period before ``now``. Without a ready agent, return the stored ones."""
         since = now - self._period_s
-        recorded = outage_records.ask_agent(self._cluster, self._ask, since)
+        try:
+            recorded = outage_records.ask_agent(self._cluster, self._ask, since)
+        except sources.NoAgentError:
+            return Records.join(self._read_all(now))
         if recorded.since <= since or not with_estimates:
             return recorded.records
-        if now - self._estimated_at >= ESTIMATES_S:
-            self._estimates = results.read_estimates(self._session, self._cluster, since)
-            self._estimated_at = now
-        return Records.join([recorded.records, self._estimates])
+        _, estimates = self._read_all(now)
+        return Records.join([recorded.records, estimates])
+
+    def _read_all(self, now: float) -> tuple[Records, Records]:
+        if now - self._all_read_at >= ALL_RESULTS_S:
+            self._all = results.read_outages(self._session, self._cluster, now - self._period_s)
+            self._all_read_at = now
+        return self._all

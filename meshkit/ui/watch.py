@@ -166,13 +166,7 @@ class ClusterWatcher:
 
     def _create_outage_reader(self, dc: Cluster, period_s: float) -> Callable[[], Records]:
         outages = OutageReader(self._context, dc, partial(self._ask_agent, dc), period_s)
-
-        def read() -> Records:
-            if self._has_no_agent(dc):
-                return Records()
-            return outages.read(self._world.now(), with_estimates=not self._is_grouped)
-
-        return read
+        return lambda: outages.read(self._world.now(), with_estimates=not self._is_grouped)
 
     def _create_histories(self, dc: Cluster, windows: Mapping[K, Sequence[Summary]]) -> dict[K, History]:
         records = self._world.clusters[dc.name].outages.value or Records()

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from meshkit.ui.events import Event, list_events, parse_revision, parse_warning
-from meshkit.ui.history import DAY_S, History
-from meshkit.ui.overview import create_overview
-from meshkit.ui.world import Part, World
-from ui.worlds import NOW, create_windows, create_world
+from meshkit.ui.history import DAY_S
+from meshkit.ui.overview import as_json, create_overview
+from meshkit.ui.world import Part
+from probes.outages.simulation import Fault, Simulation, layers
+from ui.worlds import NOW, create_world
 
 WARNING = {
     "metadata": {},
@@ -23,40 +24,25 @@ WARNING = {
 }
 
 
-def find_outages(world: World) -> list[tuple[str, float, float]]:
-    """Return the name, the start and the end of each outage. The times are in seconds before now."""
-    found = list_events(create_overview(world), ())
-    return [(e.subject, NOW - e.begin, e.end and NOW - e.end) for e in found if e.sign == "✘"]
-
-
-def fail(world: World, source: str, destination: str, counts: dict[int, int]) -> None:
-    """Let some of the 12 probes fail in these 15-minute windows of the last day."""
-    windows = create_windows(source, destination, NOW, "mesh")
-    for place, failed in counts.items():
-        windows[place].reasons = {"ok": 12 - failed, "timeout_connect": failed}
-    history: dict[str, Any] = dict(world.clusters[source].history.value or {})
-    world.update(source, history=Part(history | {destination: History.create(windows)}, NOW))
-
-
-def test_past_outage_has_begin_and_end() -> None:
+def test_events_and_json_show_one_outage_for_all_clusters() -> None:
     world = create_world(3)
-    fail(world, "eks", "aks", {40: 6, 41: 12, 60: 1})
-    assert find_outages(world) == [("eks → aks", 56 * 900, 54 * 900)]
+    run = Simulation(layers("aks", "eks", "gke"), Fault(20, 60, ("to aks",))).run(80)
+    for name, ledger in run.ledgers.items():
+        world.update(name, outages=Part(ledger.ongoing.records, NOW))
+    seen = create_overview(world)
 
-
-def test_outage_of_several_sources_is_one_event() -> None:
-    world = create_world(3)
-    for source in ("eks", "gke"):
-        fail(world, source, "aks", {40: 12})
-    assert find_outages(world) == [("2 clusters → aks", 56 * 900, 55 * 900)]
+    (event,) = (each for each in list_events(seen, ()) if each.sign == "✘")
+    assert (event.subject, event.begin, event.end) == (
+        "eks, gke → aks",
+        run.outages[0].began,
+        pytest.approx(run.outages[0].ended, abs=0.01),
+    )
+    assert [each["text"] for each in as_json(seen)["outages"]] == [event.text]
 
 
 def test_current_outage_has_no_end() -> None:
-    world = create_world(2, down=[("eks", "aks")])
-    fail(world, "eks", "aks", {95: 4})
-    ((subject, begin, end),) = find_outages(world)
-    assert (subject, end) == ("eks → aks", 0)
-    assert 305 <= begin < 365
+    found = list_events(create_overview(create_world(2, down=[("eks", "aks")])), ())
+    assert [(each.subject, each.end) for each in found if each.sign == "✘"] == [("eks → aks", 0)]
 
 
 def test_silent_cluster_is_event() -> None:

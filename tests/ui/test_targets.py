@@ -2,6 +2,8 @@
 
 from meshkit.health.paths import AgentResults, Measurement
 from meshkit.model.federation import Datacenter, DatacenterState, Federation
+from meshkit.probes.outages.records import Records
+from meshkit.probes.outages.windows import estimate
 from meshkit.probes.probe import Series
 from meshkit.probes.summary import Summary
 from meshkit.ui.events import list_events
@@ -24,6 +26,7 @@ def create_overview_with(failing):
         "prod",
         state=Part(DatacenterState("prod", "prod", primary=False), NOW),
         results=Part(AgentResults({}, others={WEB: last}), NOW),
+        outages=Part(Records(estimate(windows, {}, {}, NOW)), NOW),
         targets=Part({WEB: History.create(windows)}, NOW),
     )
     return create_overview(world)

@@ -25,6 +25,7 @@ from meshkit.model.federation import (
 )
 from meshkit.probes.agent.recent import COLUMNS
 from meshkit.probes.layers import LAYERS
+from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.summary import Summary
@@ -106,7 +107,11 @@ def create_world(  # noqa: PLR0913, tests vary each of these
                 error, hint = "the API server did not accept a connection within 5 s", "check your VPN"
                 failed = {"error": error, "hint": hint, "failed_since": clock.now - 240}
                 parts[name] = replace(parts[name], at=clock.now - 240, **failed)
-        world.update(dc.name, region=region, **parts)
+        broken = [Series(here, there, f"mesh-probe-{there}", "network") for here, there in down if here == dc.name]
+        episodes = [
+            Episode(each, "down", clock.now - 305, clock.now, reason="timeout_connect", port=443) for each in broken
+        ]
+        world.update(dc.name, region=region, outages=Part(Records(episodes), clock.now - 1), **parts)
     for name in names if count > MAX_DATACENTERS else ():
         history = create_history(name, choose_destinations(world.clusters, name), clock.now)
         world.update(name, history=replace(world.clusters[name].history, value=history))

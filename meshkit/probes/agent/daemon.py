@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from time import time
+from time import monotonic, time
 
 import meshkit
 from meshkit.errors import MeshkitError
@@ -99,9 +99,14 @@ class AgentDaemon:
             task.stop()
         self.prober.stop()
         self.prober.join(LAST_RESULTS_S)
-        last = threading.Thread(target=self._store_last_results, daemon=True)
-        last.start()
-        last.join(LAST_FLUSH_S)
+        deadline = monotonic() + LAST_FLUSH_S
+        threads = [
+            threading.Thread(target=each, daemon=True) for each in (self._store_last_results, self._store_outages)
+        ]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(deadline - monotonic())
 
     def _start_probes(self, schedule: ProbeSchedule) -> None:
         self.schedule = schedule
@@ -159,7 +164,9 @@ class AgentDaemon:
 
     def _record_outages(self) -> float:
         """Evaluate the new results. Wait for the schedule and the jobs, because unknown series would end outages."""
-        if not (self.tasks["schedule"].has_run and self.tasks["jobs"].has_run):
+        reading = self.tasks["schedule"]
+        has_schedule = bool(self.schedule.digest) or (reading.has_run and not reading.failure)
+        if not (has_schedule and self.tasks["jobs"].has_run):
             return TICK_S / 10
         return self.outages.record(self.schedule, self.live.jobs, self._list_states)
 
@@ -189,10 +196,15 @@ class AgentDaemon:
         self._close_window()
         try:
             self.store.flush()
+        except MeshkitError as error:
+            log_event("flush_failed", error=error.message)
+
+    def _store_outages(self) -> None:
+        try:
             self._record_outages()
             self.outages.save(is_last=True)
         except MeshkitError as error:
-            log_event("flush_failed", error=error.message)
+            log_event("outage_flush_failed", error=error.message)
 
     def _renew_certificate(self) -> float:
         """Fetch the certificate and the roots, which can change at any time. Return the seconds until the next call."""

@@ -40,12 +40,12 @@ def serve(settings: Config) -> int:
     by_path = {
         "/metrics": pages.metrics,
         "/results": pages.results,
-        "/outages": pages.outages,
         "/recent": pages.recent,
         "/view": pages.view,
         "/health": pages.health,
     }
     server = create_server(settings.address, settings.listen, by_path)
+    server.local_pages = {"/outages": pages.outages}  # it names addresses, pods and users
     threading.Thread(target=_serve, args=[server], name="server", daemon=True).start()
     if settings.respond is not None:
         public = responder.create_responder(

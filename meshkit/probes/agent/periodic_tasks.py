@@ -55,8 +55,8 @@ class PeriodicTask:
                 wait_s = self._work()
                 retry_s = FIRST_RETRY_S
             except MeshkitError as error:
-                self.has_run |= not isinstance(error, UnreachableError | ForbiddenError)
                 self._failed(error.message)
+                self.has_run |= not isinstance(error, UnreachableError | ForbiddenError)
             except Exception as error:  # noqa: BLE001, invalid input must not end the thread
                 self.has_run = True
                 log_bug(self._name, error)

@@ -64,8 +64,6 @@ def _list_problems(page: Mapping[str, Any]) -> Iterator[str]:
     webhook = page["webhook"]
     if webhook.get("error"):
         yield f"notifications fail ({webhook['waiting']} waiting): {webhook['error']}"
-    if webhook.get("dropped"):
-        yield f"notifications that were rejected, or didn't fit into the queue: {webhook['dropped']}"
     if page["storage_error"]:
         yield f"the agent can't store outages: {page['storage_error']}"
     for namespace, why in page["unread_namespaces"].items():

@@ -78,9 +78,10 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
     return replace(report, ended=since + since_s, period_s=since_s, intervals=intervals, outages=outages)
 
 
-def read_estimates(session: AnySession, cluster: Cluster, since: float) -> Records:
-    """Return the episodes after ``since`` that only a cluster's windows show. This reads all its results."""
-    return Records(_read_cluster(session, cluster, since).estimates)
+def read_outages(session: AnySession, cluster: Cluster, since: float) -> tuple[Records, Records]:
+    """Return a cluster's records after ``since``, and the episodes that only its windows show. Read all its results."""
+    part = _read_cluster(session, cluster, since)
+    return part.recorded.records, Records(part.estimates)
 
 
 def _read_cluster(session: AnySession, cluster: Cluster, since: float) -> _ClusterResults:
@@ -124,7 +125,10 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
         part.windows = list(_parse_summaries(answer["windows"], since))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise UnreachableError(sources.UNPARSABLE, scope=cluster.name) from error
-    part.recorded = outage_records.ask_agent(cluster, ask, since)
+    try:
+        part.recorded = outage_records.ask_agent(cluster, ask, since)
+    except UnreachableError as error:
+        part.notes.append(f"{cluster.name}: outages are only estimated from the results: {error.text}")
 
 
 def _read_stored(session: AnySession, cluster: Cluster, since: float, notes: list[str]) -> list[Summary]:

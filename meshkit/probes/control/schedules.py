@@ -112,10 +112,10 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
         return
     namespaces = release.values.get("outages", {}).get("nearby", {})
     revoke_rights(session, cluster, keep=namespaces)
+    nearby.grant(session, cluster, namespaces)
     if release.values["jobs"] or "nodes" in release.values:
         probe_agent.ensure_archive(session, cluster)
     helm_releases.install(session, TASK, cluster, release)
-    nearby.grant(session, cluster, namespaces)
     record_command(session, "probe schedule", [cluster])
     pending = partial(_find_agent_problem, session, cluster)
     hint = sources.choose_hint(cluster, "run all health checks: meshkit check")

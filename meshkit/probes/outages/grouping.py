@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from meshkit.probes.layers import GATEWAY, LAYERS, NETWORK
+from meshkit.probes.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
 from meshkit.probes.outages.addresses import get_namespace
 from meshkit.probes.outages.detector import CALM_S
 from meshkit.probes.outages.outage import AFTERMATH_S, Outage
@@ -14,6 +14,8 @@ from meshkit.probes.outages.records import Episode, Evidence, Records
 
 SPREAD_S = 10.0
 """The time in which one fault reaches all of its paths, with the differences between the clusters' clocks."""
+CHANCE_INTERVALS = 4.5
+"""Loss explains up to five failed probes in a row."""
 MAX_INTERVAL_S = 60.0
 """Rarer probes of different paths don't show whether they began to fail together."""
 
@@ -60,13 +62,11 @@ class _Group:
 def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
     """Return the outages that last or have ended after ``since``, oldest first."""
     episodes = sorted(records.episodes, key=lambda each: (each.began, each.key))
-    losses = _index(_group(each for each in episodes if each.kind == "loss"))
-    failures = []
-    brief = []
-    for each in episodes:
-        if each.kind == "down":
-            is_chance = any(_is_part_of_loss(each, loss) for loss in losses[_get_place(each)])
-            (brief if is_chance else failures).append(each)
+    losses = _group(each for each in episodes if each.kind == "loss")
+    failures: list[Episode] = []
+    brief: list[Episode] = []
+    for each, around in _find_surrounding(losses, [each for each in episodes if each.kind == "down"]):
+        (brief if any(_is_part_of_loss(each, loss) for loss in around) else failures).append(each)
     critical = _group(failures)
     warnings = _group(_attach(critical, [each for each in episodes if each.kind in ("loss", "slow")]))
     others = _group(_attach([*warnings, *critical], brief))
@@ -92,9 +92,7 @@ def _group(episodes: Iterable[Episode]) -> list[_Group]:
 
 def _attach(groups: Sequence[_Group], episodes: Sequence[Episode]) -> Iterator[Episode]:
     """Add each episode to a group that surrounds it and explains it. Yield the other episodes."""
-    by_place = _index(groups)
-    for episode in episodes:
-        around = (group for group in by_place[_get_place(episode)] if group.surrounds(episode))
+    for episode, around in _find_surrounding(groups, episodes):
         if found := next((group for group in around if episode.kind == "down" or _can_hide(group, episode)), None):
             found.side_episodes.append(episode)
         else:
@@ -108,12 +106,15 @@ def _can_hide(group: _Group, episode: Episode) -> bool:
     return episode.began <= group.began + AFTERMATH_S or is_at_end or is_flapping
 
 
-def _index(groups: Iterable[_Group]) -> dict[object, list[_Group]]:
-    by_place: dict[object, list[_Group]] = defaultdict(list)
-    for group in groups:
-        for place in set(map(_get_place, group.episodes)):
-            by_place[place].append(group)
-    return by_place
+def _find_surrounding(groups: Sequence[_Group], episodes: Sequence[Episode]) -> Iterator[tuple[Episode, list[_Group]]]:
+    """Yield each episode with the groups that surround it. The episodes are sorted by their start."""
+    later = sorted(groups, key=lambda group: -group.began)
+    current: list[_Group] = []
+    for episode in episodes:
+        while later and later[-1].began - CALM_S <= episode.began:
+            current.append(later.pop())
+        current = [group for group in current if episode.began <= group.until + CALM_S]
+        yield episode, [group for group in current if group.surrounds(episode)]
 
 
 def _get_place(episode: Episode) -> object:
@@ -140,7 +141,8 @@ def _is_consequence(episode: Episode, earlier: Episode) -> bool:
         return False
     series = episode.series
     before = earlier.series
-    if series.source != before.source and episode.began - earlier.began > AFTERMATH_S + episode.precision_s:
+    is_late = episode.began - earlier.began > AFTERMATH_S + episode.precision_s
+    if is_late and (series.source != before.source or (episode.kind == "down" and earlier.streaks == 1)):
         return False
     if episode.kind == "unmet":
         return (series.target, episode.reason) == (before.target, earlier.reason)
@@ -152,12 +154,11 @@ def _is_consequence(episode: Episode, earlier: Episode) -> bool:
 
 def _is_part_of_loss(failure: Episode, loss: _Group) -> bool:
     """Return whether consecutive failures were chance, within a much longer period of loss on their path."""
-    is_brief = failure.longest_s < min(CALM_S, (loss.until - loss.began) / 2)
-    return (
-        is_brief
-        and loss.surrounds(failure)
-        and any(each.series.probe in (NETWORK, GATEWAY) or each.series == failure.series for each in loss.episodes)
-    )
+    limit_s = min(CALM_S, (loss.until - loss.began) / 2)
+    if failure.series.probe not in (GATEWAY, RPC, MESH):  # these need many packets, so they fail more often
+        limit_s = min(limit_s, CHANCE_INTERVALS * failure.precision_s)
+    is_lossy = any(each.series.probe in (NETWORK, GATEWAY) or each.series == failure.series for each in loss.episodes)
+    return is_lossy and failure.longest_s < limit_s
 
 
 def _create_outage(group: _Group, evidence: Sequence[Evidence]) -> Outage:

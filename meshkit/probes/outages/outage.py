@@ -38,8 +38,9 @@ class Outage:
 
     @cached_property
     def lowest(self) -> Sequence[Episode]:
-        """The episodes on the lowest layer, the longest first. Skip those that ended long before the others."""
-        late = [each for each in self.episodes if not each.ended or each.ended >= self.until - AFTERMATH_S]
+        """The episodes on the lowest layer, the longest first. Skip short ones that ended long before the others."""
+        earliest = min(self.until - AFTERMATH_S, (self.began + self.until) / 2)
+        late = [each for each in self.episodes if not each.ended or each.ended >= earliest]
         rank = min(map(_rank, late))
         return sorted((each for each in late if _rank(each) == rank), key=lambda each: each.began - each.until)
 
@@ -90,8 +91,8 @@ class Outage:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether the measurement has ended instead of the fault."""
-        return self.ended is not None and all(each.is_cut_off for each in self.lowest)
+        """Whether the measurement of a series has ended instead of its fault."""
+        return self.ended is not None and any(each.is_cut_off for each in self.episodes)
 
     @property
     def precision_s(self) -> float:

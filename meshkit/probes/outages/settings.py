@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from typing import Any, Literal
 
 from meshkit.probes.secret_references import SecretReference
@@ -39,7 +39,8 @@ class OutageSettings:
     @classmethod
     def from_json(cls, data: Mapping[str, Any]) -> OutageSettings:
         """Parse the settings. Raise KeyError, TypeError or ValueError if they are invalid."""
-        values = dict(data)
+        known = {each.name for each in fields(cls)}  # a newer key must not stop the probes
+        values = {name: value for name, value in dict(data).items() if name in known}
         if webhook := values.get("webhook"):
             values["webhook"] = Webhook(**webhook | {"url": SecretReference(**webhook["url"])})
         return cls(**values)

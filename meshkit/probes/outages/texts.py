@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 
 from meshkit.probes.expect import HAS_RESULTS
 from meshkit.probes.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
-from meshkit.probes.outages.outage import Outage
+from meshkit.probes.outages.outage import AFTERMATH_S, Outage
 from meshkit.probes.outages.records import Episode, Evidence
 from meshkit.probes.reasons import OK, REASONS, format_one_line
 
@@ -161,7 +161,12 @@ def _describe_course(outage: Outage, now: float) -> Iterator[str]:
     lasting = [each for each in outage.episodes if not each.ended]
     if lasting and len(lasting) < len(outage.episodes):
         repaired = format_moment(max(each.ended for each in outage.episodes), now)
-        yield f"since {repaired}, only {_name_probes(lasting)} are affected ({format_paths(lasting)})"
+        yield f"partly recovered at {repaired}, except for {_name_probes(lasting)} ({format_paths(lasting)})"
+    if outage.ended and (early := [each for each in outage.episodes if each.ended < outage.ended - AFTERMATH_S]):
+        repaired = format_moment(max(each.ended for each in early), outage.began)
+        yield f"{_name_probes(early)} recovered at {repaired} ({format_paths(early)})"
+    if outage.kind != "down" and (failed := [each for each in outage.side_episodes if each.kind == "down"]):
+        yield f"probes failed in a row for up to {_format_span(max(each.longest_s for each in failed))}"
     if outage.ended and (late := [e for e in outage.episodes if e.ended > outage.ended + e.precision_s + LATE_S]):
         yield f"{_name_probes(late)} recovered only at {format_moment(outage.until, outage.began)}"
     if outage.is_cut_off and outage.kind == "slow":

@@ -25,6 +25,7 @@ class Tolerance:
         """Return the tolerance for these expectations."""
         conditions = [condition for text in texts for condition in expect.parse(text)]
         limits = [1.0 if each.accepts(1.0) else each.limit for each in conditions if each.subject == expect.LOSS]
+        limits += [0.0 for each in conditions if each.subject == expect.REACHABLE]
         return cls(any(each.subject == expect.REFUSED for each in conditions), min(limits, default=0.0))
 
     @property

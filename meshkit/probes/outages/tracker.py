@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from meshkit.probes.outages.detector import Detector, Observation, Rule
+from meshkit.probes.outages.detector import MAX_SILENCE_S, Detector, Observation, Rule
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import Tolerance
 from meshkit.probes.probe import Probe
@@ -16,8 +16,10 @@ from meshkit.probes.reasons import OK, PROBER_FAULTS
 # With 0.1% of loss in each direction and a probe each second, chance meets these rules about once in three months.
 DOWN = Rule("down", probes=2, span_s=1.5)
 LOSS = Rule("loss", probes=4, gap=20)
-SLOW = Rule("slow", probes=3, span_s=9.5)
+SLOW = Rule("slow", probes=3, span_s=9.5, gap=1)
 
+CLOCK_STEP_S = 120.0
+"""A probe that began this long before the previous one shows that the clock was set back."""
 NEW_USUAL_S = 3600.0
 """A latency that stays high for this long becomes the usual one."""
 
@@ -63,6 +65,7 @@ class SeriesTracker:
         self._slow = Detector(SLOW, create)
         self._usual = UsualLatency()
         self._overtakers = sum(int(probe.timeout_s / probe.interval_s) for probe in probes) + len(probes) - 1
+        self._measured_at = 0.0
         self._waiting: list[Observation] = []
         self.unusable: Observation | None = None
 
@@ -71,6 +74,7 @@ class SeriesTracker:
         for detector in (self.down, self._loss, self._slow):
             if detector.rule.kind == episode.kind:
                 detector.resume(episode)
+        self._measured_at = max(self._measured_at, episode.until)
         if episode.usual_s:
             self._usual = UsualLatency(episode.usual_s)
 
@@ -80,9 +84,22 @@ class SeriesTracker:
             self.unusable = self.unusable or probe
             return
         self.unusable = None
+        if probe.began < self._measured_at - CLOCK_STEP_S:
+            self._close()
+        self._measured_at = probe.began
         heapq.heappush(self._waiting, probe)
         if len(self._waiting) > self._overtakers:
             self._evaluate(heapq.heappop(self._waiting))
+
+    def cut_off_before(self, moment: float) -> None:
+        """Close the episodes if no probe has reached the target for a long time."""
+        if moment - self._measured_at > MAX_SILENCE_S:
+            self._close()
+
+    def _close(self) -> None:
+        self._waiting.clear()
+        for detector in (self.down, self._loss, self._slow):
+            detector.close()
 
     def _evaluate(self, probe: Observation) -> None:
         has_failed = self._tolerance.is_failure(probe.reason)
@@ -113,7 +130,7 @@ class SeriesTracker:
             self._usual.add(min(probe.latency_s, limit_s))
         self._slow.add(probe, is_bad=is_slow)
         episode = self._slow.episode
-        if episode and self._slow.is_active:
+        if episode and is_slow and self._slow.is_active:
             episode.usual_s = episode.usual_s or self._usual.mean_s
             mean_s = episode.latency_s or probe.latency_s
             episode.latency_s = mean_s + (probe.latency_s - mean_s) / episode.bad

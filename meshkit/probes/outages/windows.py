@@ -39,10 +39,8 @@ class WindowTracker:
         is_enough = failed >= MIN_FAILURES or (self.episode is not None and failed == sent)
         if is_enough and failed > max(self._tolerance.loss, NOTICEABLE_LOSS) * sent:
             self._add_bad(window, failures, sent)
-        elif sent and self.episode:
-            self.episode.ended = max(window.begin, self.episode.last)
-            self.episode.is_closed = True
-            self.episode = None
+        elif sent:
+            self._end(window.begin)
 
     def cut_off_before(self, moment: float) -> None:
         """Close the episode if several windows are missing before a time."""
@@ -51,11 +49,20 @@ class WindowTracker:
             episode.cut_off()
             self.episode = None
 
+    def _end(self, moment: float) -> None:
+        if self.episode:
+            self.episode.ended = max(moment, self.episode.last)
+            self.episode.is_closed = True
+        self.episode = None
+
     def _add_bad(self, window: Summary, failures: Counter[str], sent: int) -> None:
+        is_down = failures.total() >= DOWN_SHARE * sent
+        if is_down and self.episode and self.episode.noticed and self.episode.kind != "down":
+            self._end(window.begin)  # a recorded episode keeps its kind, which is a part of its key
         if self.episode is None:
             self.episode = self._create("loss", window.begin)
         episode = self.episode
-        if failures.total() >= DOWN_SHARE * sent:
+        if is_down:
             episode.kind = "down"
         episode.last = window.begin + window.width_s
         episode.longest_s = episode.last - episode.began

@@ -93,12 +93,7 @@ def _failures(report: ProbeReport) -> Iterator[str]:
     """Yield a line for each series with failures that no expectation covers. Skip layers above a broken layer."""
     skipped = {verdict.summary.series for verdict in report.verdicts if verdict.covers_failures}
     failing = {verdict.summary.series for verdict in report.unmet}
-    # The list of outages describes these failures. Only the reason for the exit code gets a line here.
-    skipped |= report.outages_by_series.keys() - failing
-    for outage in report.outages:
-        lowest = {each.series for each in outage.lowest}
-        if lowest <= failing - skipped:
-            skipped |= {each.series for each in outage.episodes} - lowest
+    skipped |= _find_explained(report, failing, failing - skipped)
     for link in report.links:
         if link.broken and link.layers[link.broken].series in failing:
             skipped |= {link.layers[layer].series for layer in link.consequences}
@@ -109,6 +104,20 @@ def _failures(report: ProbeReport) -> Iterator[str]:
         counts = ", ".join(f"{summary.reasons[reason]} of {summary.sent} {reason}" for reason in reasons)
         text = summary.fault or "; ".join(REASONS[reason] for reason in reasons if reason in REASONS)
         yield format_one_line(f"{'✘' if series in failing else '!'} {series}: {counts}: {text}")
+
+
+def _find_explained(report: ProbeReport, failing: set[Series], shown: set[Series]) -> set[Series]:
+    """Return the series whose failures are mostly in the list of outages. A reason for the exit code stays visible."""
+    listed: Counter[Series] = Counter()
+    above: set[Series] = set()
+    for outage in report.outages:
+        for each in outage.all_episodes:
+            listed[each.series] += each.bad if each.kind in ("down", "loss") else 0
+        lowest = {each.series for each in outage.lowest}
+        if lowest <= shown - above:
+            above |= {each.series for each in outage.episodes} - lowest
+    explained = {series for series, summary in report.summaries.items() if 2 * listed[series] > summary.failed}
+    return explained - (failing - above)
 
 
 def _list_unreachable(report: ProbeReport) -> Iterator[tuple[str, str, str]]:

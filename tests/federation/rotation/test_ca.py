@@ -55,7 +55,7 @@ def test_rotation_replaces_ca_everywhere(mesh: FakeFederation) -> None:
 def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
     # The agent runs the first entry, and a CronJob runs the second entry.
     mesh_schedules.deploy_schedule(
-        mesh.context(), (ProbeSpec("often", every_s=10.0), ProbeSpec("rarely", every_s=3600.0))
+        mesh.context(), ScheduleSpec((ProbeSpec("often", every_s=10.0), ProbeSpec("rarely", every_s=3600.0)))
     )
     before = schedules.read_schedules(mesh.context())
 

@@ -1,6 +1,7 @@
 """Test which outages agents find in scripted faults."""
 
 from dataclasses import replace
+from itertools import cycle
 from random import Random
 
 import pytest
@@ -45,6 +46,9 @@ def test_cut_is_one_outage_exact_to_one_interval(every_s, began, ended):
         pytest.param([Fault(100, 130), Fault(150, 180)], ["aks ↔ eks network down"], id="flapping"),
         pytest.param([Fault(100, 130), Fault(190, 220)], ["aks ↔ eks network down"] * 2, id="two cuts"),
         pytest.param([Fault(100, 200, **SLOW)], ["aks ↔ eks network slow"], id="latency"),
+        pytest.param(
+            [Fault(100, 400, ("aks to", "network"), hits=cycle((1, 1, 0)).__next__, **SLOW)], ["aks → eks network slow"]
+        ),
         pytest.param([Fault(100, 115, **SLOW)], [], id="short latency"),
         pytest.param(
             [Fault(50, names=(": rpc",)), Fault(200, 240)],
@@ -72,6 +76,29 @@ def test_faults_become_outages(faults, expected):
     assert Simulation(PAIR, *faults).run(450).summary == expected
 
 
+def test_long_cut_stays_a_cut_although_consul_recovers_late():
+    assert Simulation(PAIR, Fault(60, 660), Fault(660, 1000, (": rpc",))).run(1050).summary == [
+        "aks ↔ eks network down"
+    ]
+
+
+def test_loss_does_not_explain_many_failures_in_a_row():
+    run = Simulation([target("web", every_s=1)], Fault(100, 120), Fault(20, 200, **RESENT)).run(230)
+    assert "aks → web network down" in run.summary
+
+
+def test_outage_is_cut_off_if_agent_can_send_no_more_probes():
+    run = Simulation([target("web")], Fault(60, 120), Fault(120, reason="no_files")).run(1200)
+    assert [(each.kind, each.is_cut_off) for each in run.outages] == [("down", True), ("unmet", False)]
+
+
+def test_clock_that_is_set_back_hides_no_outage():
+    run = Simulation([target("web")], Fault(900, 960), Fault(100, 200))
+    run.now = 800
+    run.run(975).now = 0
+    assert [round(each.ended - each.began) for each in run.run(300).outages] == [100, 60]
+
+
 def test_lost_cluster_is_one_outage():
     run = Simulation(layers("aks", "eks", "gke", "oke"), Fault(60, 100, ("eks",))).run(150)
     assert run.summary == ["eks ↔ aks, gke, oke network down"]
@@ -80,7 +107,7 @@ def test_lost_cluster_is_one_outage():
 def test_late_layer_keeps_outage_open_and_is_named():
     run = Simulation(PAIR, Fault(60, 90), Fault(90, 200, (": rpc",))).run(150)
     assert run.outages[0].ended is None
-    assert "only rpc probes are affected" in run.lines[2]
+    assert "except for rpc probes" in run.lines[2]
 
     (outage,) = run.run(250).outages
     assert (outage.ended - START, outage.recovered - START) == (pytest.approx(95, abs=5), pytest.approx(205, abs=5))

@@ -8,10 +8,14 @@ import pytest
 
 from meshkit.errors import MeshkitError
 from meshkit.probes.agent.chunks import read_results
+from meshkit.probes.agent.config import ConfigMapSource
+from meshkit.probes.agent.job import append_results
+from meshkit.probes.agent.job_results import Job
 from meshkit.probes.agent.outages import notifier
 from meshkit.probes.agent.outages.messages import Sender
 from meshkit.probes.agent.outages.receiver import Receiver, RejectedError
 from meshkit.probes.agent.outages.storage import check_line
+from meshkit.probes.summary import Summary
 from probes import responders
 from probes.agent import tls
 from probes.agent.agents import Agent, probe, until
@@ -72,8 +76,37 @@ def test_open_alert_hides_no_other_fault():
     assert run.run(260).titles == ["Outage: aks → eks (rpc)", "Outage: aks → web (network)", BOTH[0]]
 
 
-def test_warning_hides_no_failure():
-    assert Simulation(PAIR, Fault(200), SLOW).run(260).titles == ["Warning: aks → eks (network)", BOTH[0]]
+def test_alert_that_stays_open_for_one_target_hides_no_new_outage_of_another():
+    faults = Fault(20, 50), Fault(50, names=("db",)), Fault(600)
+    run = Simulation([target("web"), target("db")], *faults).run(660)
+    assert run.titles == ["Outage: aks → db, web (network)", "Outage: aks → web (network)"]
+
+
+def test_removed_webhook_gets_last_message():
+    run = Simulation(PAIR, Fault(20)).run(60)
+    run.webhook = None
+    assert run.run(70).titles == [BOTH[0], "Closed without recovery: aks → eks (network)"]
+
+
+@pytest.mark.parametrize(
+    ("failures", "expected"),
+    [((0, 1, 0), []), ((0, 20, 0, 20, 0, 0), ["Outage", "Resolved"]), ((6, 20, 20), ["Warning", "Outage"])],
+)
+def test_cron_job_sends_messages(failures, expected):
+    entry = target("web")
+    run = Simulation([entry])
+    run.set_schedule([])
+    item = {}
+    for failed in failures:
+        window = Summary(entry.series, START + run.now, 20, {"ok": 20 - failed, "refused": failed})
+        item = append_results(item, "job", ConfigMapSource("consul"), [window])
+        run.ledgers["aks"].recorder.set_schedule({}, [Job([entry.as_json()], 900, item, START)])
+        run.run(run.now + 900)
+    assert [title.partition(":")[0] for title in run.titles] == expected
+
+
+def test_warning_hides_no_failure_and_is_not_resolved_by_it():
+    assert Simulation(PAIR, Fault(200), SLOW).run(900).titles == ["Warning: aks → eks (network)", BOTH[0]]
 
 
 def test_warnings_can_be_turned_off():
@@ -84,7 +117,7 @@ def test_warnings_can_be_turned_off():
 def test_queue_is_limited(monkeypatch):
     monkeypatch.setattr(notifier, "MAX_WAITING", 2)
     run = Simulation([target("web")], Fault(20, 50), Fault(500, 530)).run(900)
-    assert (len(run.messages), run.ledgers["aks"].notifier.dropped) == (2, 2)
+    assert (len(run.messages), run.ledgers["aks"].notifier.dropped_at > 0) == (2, True)
 
 
 def test_text_from_target_is_no_markup():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from meshkit.probes.agent.outages.messages import Sender
-from meshkit.probes.agent.outages.notifier import Notifier, is_settled
+from meshkit.probes.agent.outages.notifier import is_over, is_settled
 from meshkit.probes.agent.outages.recorder import Recorder
 from meshkit.probes.agent.outages.storage import Ongoing
 from meshkit.probes.layers import LAYERS
@@ -65,21 +65,21 @@ class Ledger:
         """Create the messages that are due. Remove and return the records of the outages that are over."""
         now = self._now()
         resolve_after_s = webhook.resolve_after_s if webhook else RESOLVE_AFTER_S
-
-        def is_over(outage: Outage) -> bool:
-            is_closed = all(each.is_closed for each in outage.all_episodes)
-            return is_closed and is_settled(outage, now) and now - outage.until >= resolve_after_s
-
+        self.recorder.cut_off_stale()
         outages = self._find_outages()
         if webhook is None:
-            self.notifier = Notifier()
+            self.notifier.close_all(outages, sender, now)
         else:
             for outage in outages:
                 if is_settled(outage, now) and (webhook.warnings or outage.severity == "critical"):
                     self.notifier.announce(outage, sender, now)
-            self.notifier.resolve(outages, is_over, sender, now)
-        self._outages = [each for each in outages if not is_over(each)]
-        return self._remove([each for each in outages if is_over(each)], now)
+            self.notifier.resolve(outages, resolve_after_s, sender, now)
+        over: list[Outage] = []
+        remaining: list[Outage] = []
+        for outage in outages:
+            (over if is_over(outage, outages, resolve_after_s, now) else remaining).append(outage)
+        self._outages = remaining
+        return self._remove(over, now)
 
     def _find_outages(self) -> list[Outage]:
         return grouping.find_outages(Records(self.recorder.episodes, list(self._evidence)))

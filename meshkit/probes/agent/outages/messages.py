@@ -96,6 +96,7 @@ class Sender:
             "probe": series.probe,
             "layer": outage.layer,
             "kind": outage.kind,
+            "began": _format_time(outage.began),  # a path can have two alerts at once
         }
         if outage.kind == "unmet":
             labels["expectation"] = outage.reason
@@ -112,7 +113,9 @@ class Sender:
         lines = self._describe(outage, now) if outage else ["the agent has no record of the outage's end"]
         if outages > 1:
             lines.append(f"This was the last of {outages} outages since {texts.format_moment(first.began, 0)} UTC.")
-        state = "Resolved" if outage and not outage.is_cut_off else "Closed without recovery"
+        state = "Closed without recovery"
+        if outage and outage.ended and not outage.is_cut_off:
+            state = "Resolved" if first.labels["severity"] == "critical" else "Warning resolved"
         return replace(
             first,
             title=f"{state}: {first.title.partition(': ')[2]}",

@@ -37,12 +37,13 @@ class Recorder:
         self._job_trackers: dict[Series, WindowTracker] = {}
         self._layers: dict[str, list[SeriesTracker]] = {}
         self._troubled: dict[Series, float] = {}
-        self._started_at = now()
+        self._followed_at: dict[Series, float] = {}
 
     def set_schedule(self, own: Mapping[Series, Sequence[Probe]], jobs: Sequence[Job]) -> None:
         """Follow these probes and CronJobs. The episodes of changed entries continue, and others are cut off."""
         of_jobs = {series: job for job in jobs for series in job.schedule.series if series not in own}
         kept = {series: each for series, each in self._trackers.items() if own.get(series) == self._probes[series]}
+        self._followed_at = {series: self._followed_at[series] if series in kept else self._now() for series in own}
         self._probes = {series: job.schedule.by_series[series] for series, job in of_jobs.items()} | dict(own)
         self._intervals = {series: job.interval_s for series, job in of_jobs.items()}
         self._intervals |= {series: min(each.interval_s for each in probes) for series, probes in own.items()}
@@ -70,7 +71,7 @@ class Recorder:
             if tracker.down.streak and series.probe in LAYERS:
                 confirm_layers(self._layers[series.destination])
 
-    def set_expectations(self, states: Iterable[ExpectationState]) -> None:
+    def set_expectations(self, states: Sequence[ExpectationState]) -> None:
         """Start and end the episodes of unmet expectations, unless failures, loss or latency explain them."""
         now = self._now()
         lasting = {}
@@ -86,11 +87,19 @@ class Recorder:
             if found:
                 found.last = max(now, found.began)
                 found.detail = format_one_line(state.detail)
-        for episode in lasting.values():
-            # After a restart, expectations count as met until enough probes have missed them.
-            if episode.last >= self._started_at or now - self._started_at > self._get_memory_s(episode.series):
-                episode.ended = episode.last
-                episode.is_closed = True
+        met = {(state.series, state.expectation) for state in states}
+        for key, episode in lasting.items():
+            # With new probes, expectations count as met until enough of them have missed.
+            followed_at = self._followed_at.get(episode.series, 0.0)
+            if episode.last >= followed_at or now - followed_at > self._get_memory_s(episode.series):
+                episode.cut_off()
+                episode.is_cut_off = key not in met and episode.reason != expect.HAS_RESULTS
+
+    def cut_off_stale(self) -> None:
+        """Close the episodes of series that are no longer measured."""
+        for series in {each.series for each in self.episodes if not each.is_closed}:
+            if tracker := self._trackers.get(series) or self._job_trackers.get(series):
+                tracker.cut_off_before(self._now())
 
     def _begin_unmet(self, state: ExpectationState, now: float) -> Episode | None:
         is_explained = now - self._troubled.get(state.series, 0.0) < self._get_memory_s(state.series)

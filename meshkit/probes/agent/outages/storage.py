@@ -12,12 +12,14 @@ from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.outages.notifier import Notifier
 from meshkit.probes.agent.store import LABELS, Store
 from meshkit.probes.outages import records
+from meshkit.probes.outages.grouping import BEFORE_S
 from meshkit.probes.outages.records import Records
 
 PAST = "-outages"
 CHANGES = "-changes"
 ONGOING = "-ongoing"
 CHANGE_SEGMENTS = 2
+MAX_LOOKBACK_S = 86_400.0
 
 
 @dataclass
@@ -73,15 +75,11 @@ class OutageStorage:
 
     def load(self, now: float) -> Ongoing:
         """Read all ConfigMaps."""
-        self.flush()
+        self.past.flush()
+        self.changes.flush()
         stored = read_results(self._api.find(self._name), check_line)
         self._problem = stored.problem
         return Ongoing.parse(stored.summaries, now)
-
-    def flush(self) -> None:
-        """Store what is new in the rings."""
-        self.past.flush()
-        self.changes.flush()
 
     def save(self, lines: list[Json]) -> None:
         """Replace the ongoing outages, unless their ConfigMap has data that can't be read."""
@@ -93,6 +91,8 @@ class OutageStorage:
             self._api.put(create_config_map(metadata, create_chunk(lines).data))
 
     def since(self, when: float) -> Iterator[Json]:
-        """Yield the lines of the rings that end after ``when``."""
-        yield from self.past.since(when)
-        yield from self.changes.since(when)
+        """Yield the lines of the rings for outages after ``when``, with the start of those that began earlier."""
+        begin = min((line["begin"] for line in self.past.since(when)), default=when)
+        begin = max(min(begin, when) - BEFORE_S, when - MAX_LOOKBACK_S)
+        yield from self.past.since(begin)
+        yield from self.changes.since(begin)

@@ -21,11 +21,10 @@ from meshkit.probes.agent.job_results import Job
 from meshkit.probes.agent.outages.changes import ChangeReader
 from meshkit.probes.agent.outages.effects import read_effects
 from meshkit.probes.agent.outages.ledger import RECENT_S, Ledger
-from meshkit.probes.agent.outages.messages import Sender
+from meshkit.probes.agent.outages.messages import Message, Sender
 from meshkit.probes.agent.outages.receiver import Receiver, RejectedError
 from meshkit.probes.agent.outages.storage import OutageStorage
 from meshkit.probes.agent.schedule import ProbeSchedule
-from meshkit.probes.outages import grouping
 from meshkit.probes.outages.detector import Observation
 from meshkit.probes.outages.records import Records
 from meshkit.probes.outages.settings import OutageSettings, Webhook
@@ -35,6 +34,8 @@ from meshkit.probes.summary import Summary
 TICK_S = 1.0
 OFTEN_S = 10.0
 RARELY_S = 60.0
+DROPPED_S = 3600.0
+"""The time for which commands warn of a dropped message."""
 MAX_UNREAD = 50_000
 """The number of probes that wait while a new agent can't read its stored outages."""
 
@@ -70,7 +71,6 @@ class OutageTasks:
         self._followed: object = None
         self._saved: object = None
         self._receiver: Receiver | None = None
-        self._rejection = ""
         self._pauses = {name: Pause() for name in ("expectations", "saving", "changes", "effects", "secret")}
 
     def add(self, results: Sequence[Summary]) -> None:
@@ -108,10 +108,11 @@ class OutageTasks:
                 state = episodes, ongoing.records.evidence, ongoing.notifier.as_json(), ongoing.jobs_until
                 is_stale = bool(episodes or self._storage.unreadable) and self._pauses["saving"].is_over(RARELY_S)
                 lines = ongoing.as_json() if state != self._saved or is_stale or (is_last and episodes) else []
-            self._storage.flush()  # an episode must be in the ring before it leaves the ongoing ones
+            self._storage.past.flush()  # an episode must be in the ring before it leaves the ongoing ones
             if lines:
                 self._storage.save(lines)
                 self._saved = state
+            self._storage.changes.flush()
         return TICK_S
 
     def read_changes(self) -> float:
@@ -137,32 +138,30 @@ class OutageTasks:
 
     def notify(self) -> float:
         """Send the oldest waiting message. Slack accepts one each second."""
-        webhook = self._settings.webhook
-        if self._ledger is None or webhook is None:
+        if self._ledger is None:
             return TICK_S
         with self._lock:
+            webhook = self._settings.webhook
             notifier = self._ledger.notifier
             message = next(iter(notifier.waiting), None)
-        receiver = self._find_receiver(webhook, is_needed=message is not None)
-        if message is None:
-            return TICK_S
-        try:
-            receiver.send(message)
-            self._rejection = ""
-        except RejectedError as error:
-            self._rejection = error.text
-        log_event("notification", title=message.title, error=self._rejection)
-        with self._lock:
-            notifier.waiting = [each for each in notifier.waiting if each is not message]
-            notifier.dropped += bool(self._rejection)
+        if webhook:
+            self._update_receiver(webhook, is_needed=message is not None)
+        if message:
+            is_sent = self._send(message, can_retry=webhook is not None)
+            with self._lock:
+                notifier.waiting = [each for each in notifier.waiting if each is not message]
+                if not is_sent:
+                    notifier.dropped_at = time()
         return TICK_S
 
     def describe_webhook(self, failure: str) -> dict[str, Any]:
-        """Return the numbers of waiting and dropped messages, and the last error. ``failure`` is that of ``notify``."""
+        """Return the number of waiting messages, and the last error. ``failure`` is that of ``notify``."""
         if self._ledger is None or self._settings.webhook is None:
             return {}
         notifier = self._ledger.notifier
-        return {"waiting": len(notifier.waiting), "dropped": notifier.dropped, "error": failure or self._rejection}
+        if not failure and time() - notifier.dropped_at < DROPPED_S:
+            failure = "in the last hour, the receiver has rejected a message, or the queue was full"
+        return {"waiting": len(notifier.waiting), "error": failure}
 
     def create_page(self, since: float) -> dict[str, Any] | None:
         """Return the records of the outages after ``since``, or None if the stored ones are not loaded yet."""
@@ -170,11 +169,9 @@ class OutageTasks:
             return None
         with self._lock:
             ongoing = self._ledger.ongoing.records.as_json()
-        # An outage that lasts into the period can have earlier episodes and evidence.
-        begin = min((line["begin"] for line in (*ongoing, *self._storage.past.since(since))), default=since)
         return {
             "recorded_since": max(self._ledger.recorded_since, self._storage.past.begin),
-            "records": [*ongoing, *self._storage.since(min(begin, since) - grouping.BEFORE_S)],
+            "records": [*ongoing, *self._storage.since(since)],
             "unreadable": self._storage.unreadable,
             "unread_namespaces": self._changes.problems,
         }
@@ -183,19 +180,31 @@ class OutageTasks:
         stored = self._storage.load(self._started_at)
         return Ledger(stored, Records.parse(self._storage.changes.since(time() - RECENT_S)).evidence, time)
 
-    def _find_receiver(self, webhook: Webhook, *, is_needed: bool) -> Receiver:
-        """Read the Secret for each message and once a minute. Without the API server, use the last URL."""
-        known = self._receiver if self._receiver and self._receiver.webhook == webhook else None
-        if known and not is_needed and not self._pauses["secret"].is_over(RARELY_S):
-            return known
+    def _send(self, message: Message, *, can_retry: bool) -> bool:
+        """Return whether the last known receiver has accepted a message. Raise UnreachableError to try again."""
+        if self._receiver is None:
+            return False
+        try:
+            self._receiver.send(message)
+        except MeshkitError as error:
+            if can_retry and not isinstance(error, RejectedError):
+                raise
+            log_event("notification_dropped", title=message.title, error=error.text)
+            return False
+        log_event("notification", title=message.title)
+        return True
+
+    def _update_receiver(self, webhook: Webhook, *, is_needed: bool) -> None:
+        """Read the Secret for each message and once a minute. Without the API server, keep the last URL."""
+        is_known = self._receiver is not None and self._receiver.webhook == webhook
+        if is_known and not is_needed and not self._pauses["secret"].is_over(RARELY_S):
+            return
         try:
             self._receiver = Receiver.parse(webhook, self._api.read_secret(webhook.url.secret))
         except MeshkitError as error:
-            if known and isinstance(error, UnreachableError):
-                return known
-            self._receiver = None
-            raise
-        return self._receiver
+            if not (is_known and isinstance(error, UnreachableError)):
+                self._pauses["secret"] = Pause()
+                raise
 
 
 def create_sender(settings: config.Config, outages: OutageSettings) -> Sender:
