@@ -18,6 +18,8 @@ from meshkit.pods.images import DEFAULT_IMAGE
 
 SHOP = "outages"
 PORT = 8080
+SANDBOX = "sleep infinity"
+"""The process that lives as long as its pod."""
 CANARY = "canary-in-the-url"
 SCHEDULE = """\
 probes:
@@ -92,7 +94,7 @@ class World:
     def filtering(self, name, namespace, selector, *rule):
         """Add an iptables rule in each of the selected pods."""
         pods = self.kube[name].list("Pod", namespace, selector=selector)
-        networks = [f"--net=/proc/{program_at('', each['status']['podIP'])}/ns/net" for each in pods]
+        networks = [f"--net=/proc/{program_at(SANDBOX, each['status']['podIP'])}/ns/net" for each in pods]
         assert networks, f"no pod has the labels {selector}"
         try:
             for each in networks:

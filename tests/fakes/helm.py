@@ -348,7 +348,7 @@ def _digits(name: str, namespace: str, values: Mapping[str, Any]) -> Iterator[Ma
 
 def _schedule(name: str, namespace: str, values: Mapping[str, Any]) -> Iterator[Manifest]:
     labels = {"app": "mesh-probe", "release": name}
-    probes = json.dumps({"probes": values["probes"], "window_s": 60})
+    probes = json.dumps({"probes": values["probes"], "window_s": 60, "outages": values.get("outages", {})})
     data = {"probes.json": probes, "wanted.json": values["wanted"]}
     yield {"apiVersion": "v1", "kind": "ConfigMap", "metadata": _meta(name, namespace, labels), "data": data}
     if values["jobs"]:

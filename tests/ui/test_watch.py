@@ -107,6 +107,8 @@ def test_pages_contain_no_secrets(mesh: FakeFederation, world: World) -> None:
     wait_for(world, clock, is_read=True)
     mesh.clock.sleep(NOW - mesh.clock.now().timestamp())
     mesh.clusters["aks"].put(REVISION)
+    while not create_overview(world).is_complete:  # the clock stands still, so the pages keep their first overview
+        world.wait(world.version, 0.1)
     pages = LivePages(world, Watcher(world, mesh.context()), FakeActions())
     text = json.dumps(as_json(create_overview(world)))
     for path in VIEWS:

@@ -28,6 +28,8 @@ REQUESTS = {
 SIGNS = {"critical": "✘", "warning": "!"}
 MAX_NAMES = 5
 MAX_COINCIDENCES = 4
+CLOSE_S = 120.0
+"""Texts show an earlier change only if there is no closer one."""
 ROUGH_S = 30.0
 """Texts mention the precision of times from this number of seconds."""
 LATE_S = 5.0
@@ -62,7 +64,8 @@ def list_details(outage: Outage, now: float) -> Iterator[str]:
     if course := list(_describe_course(outage, now)):
         yield f"course: {'; '.join(course)}"
     nearest = sorted(outage.coincidences, key=lambda each: abs(each.at - outage.began))[:MAX_COINCIDENCES]
-    for each in sorted(nearest, key=lambda each: each.at):
+    close = [each for each in nearest if abs(each.at - outage.began) <= CLOSE_S] or nearest[:1]
+    for each in sorted(close, key=lambda each: each.at):
         yield f"coincidence: {_describe_coincidence(each, outage.began)}"
 
 
@@ -134,7 +137,10 @@ def _describe_failure(outage: Outage, *, has_mesh: bool) -> str:
 
 def _describe_reason(episode: Episode) -> str:
     meaning = REASONS.get(episode.reason, episode.reason)
-    return format_one_line(f"{meaning} ({episode.detail})" if episode.detail else meaning)
+    if episode.detail.startswith("the "):  # a whole sentence
+        return format_one_line(episode.detail)
+    adds_detail = bool(episode.detail) and episode.reason not in CONNECTIONS
+    return format_one_line(f"{meaning} ({episode.detail})" if adds_detail else meaning)
 
 
 def _list_affected(outage: Outage) -> Iterator[str]:
