@@ -1,0 +1,84 @@
+"""Add to a trace the outages that scheduled probes have recorded on its path in the last day."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import replace
+from functools import partial
+
+from meshkit.federation.context import Context
+from meshkit.fleet.cluster import Cluster, PlainCluster
+from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.session import AnySession
+from meshkit.model.federation import DEFAULT_NAMESPACE
+from meshkit.probes.control import outage_records, schedules, sources
+from meshkit.probes.layers import LAYERS, NETWORK
+from meshkit.probes.outages import texts
+from meshkit.probes.outages.addresses import get_namespace
+from meshkit.probes.outages.grouping import find_outages
+from meshkit.probes.outages.records import Episode, Records
+from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
+from meshkit.trace.result import Diagnosis
+
+PERIOD_S = 86_400.0
+MAX_OUTAGES = 3
+TIMEOUT_S = 5.0
+
+
+def add_for_mesh(context: Context, found: Diagnosis, pairs: Collection[tuple[str, str]], service: str) -> Diagnosis:
+    """Add the outages of the layers and of a service, between these sources and destinations."""
+
+    def is_on_path(episode: Episode) -> bool:
+        series = episode.series
+        return (series.source, series.destination) in pairs and (series.probe in LAYERS or series.service == service)
+
+    clusters = [dc for dc in context.clusters if any(dc.name in pair for pair in pairs)]
+    return _add(found, _read(context, clusters), is_on_path, has_mesh=True)
+
+
+def add_for_address(session: AnySession, found: Diagnosis, source: str, address: tuple[str, int]) -> Diagnosis:
+    """Add the outages of the traced address and Services, and of the network between their clusters.
+
+    ``source`` is a context. Only schedules in the default namespaces count.
+    """
+    services = {(each.name, each.namespace, each.port) for each in found.services}
+    contexts = {source, *(each.context for each in found.services)}
+    for namespace in (SCHEDULE_NAMESPACE, DEFAULT_NAMESPACE):
+        records = _read(session, [PlainCluster(each, each, namespace) for each in sorted(contexts)])
+        names = contexts | {each.series.source for each in records.episodes}
+        is_on_path = partial(_is_for_address, address=address, services=services, clusters=names)
+        found = _add(found, records, is_on_path, has_mesh=namespace == DEFAULT_NAMESPACE)
+    return found
+
+
+def _is_for_address(
+    episode: Episode, address: tuple[str, int], services: Collection[tuple[str, str, int]], clusters: Collection[str]
+) -> bool:
+    if episode.series.probe in LAYERS:
+        return episode.series.probe == NETWORK and episode.series.destination in clusters
+    host, port = address
+    is_same = episode.host.rstrip(".") == host.rstrip(".") and episode.port in (0, port)
+    return is_same or (episode.host.partition(".")[0], get_namespace(episode.host), episode.port) in services
+
+
+def _read(session: AnySession, clusters: Iterable[Cluster]) -> Records:
+    """Return the records of the clusters with a schedule. Many users of traces may not read them, so skip errors."""
+
+    def read(cluster: Cluster) -> Records:
+        if schedules.read_config_map(session, cluster) is None:
+            return Records()
+        ask = partial(sources.read_page, session, cluster)
+        return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
+
+    found, _ = call_all({each.name: partial(read, each) for each in clusters}, TIMEOUT_S)
+    return Records.join(list(found.values()))
+
+
+def _add(found: Diagnosis, records: Records, is_on_path: Callable[[Episode], bool], *, has_mesh: bool) -> Diagnosis:
+    now = time.time()
+    outages = [each for each in find_outages(records, now - PERIOD_S) if any(map(is_on_path, each.all_episodes))]
+    lines = [texts.describe(each, now, has_mesh=has_mesh) for each in reversed(outages[-MAX_OUTAGES:])]
+    if len(outages) > MAX_OUTAGES:
+        lines.append(f"{len(outages) - MAX_OUTAGES} more in the last day, which meshkit probe results lists")
+    return replace(found, recent_outages=(*found.recent_outages, *lines))
