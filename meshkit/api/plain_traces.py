@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from meshkit.api import trace_arguments, traces
+from meshkit.api import trace_arguments, trace_outages, traces
 from meshkit.api.arguments import Duration, File
 from meshkit.api.import_traces import Continuation
 from meshkit.api.trace_headers import read_headers
@@ -28,7 +28,7 @@ from meshkit.pods.images import DEFAULT_IMAGE
 from meshkit.runtime import invocation
 from meshkit.trace.exposed.collect.ports import has_kubernetes_form, is_exposure
 from meshkit.trace.plain import short_forms
-from meshkit.trace.plain.arguments import ObjectName, TraceOptions, Via
+from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, Via
 from meshkit.trace.plain.collect.pod_target import read_pod_target
 from meshkit.trace.plain.collect.tracer import Tracer
 from meshkit.trace.result import Diagnosis
@@ -104,6 +104,8 @@ def trace(  # noqa: PLR0913 - the options of the command
     near = Tracer(
         session=session, title=title, source=start, destination=end, options=options, confirm=caller.confirm
     ).run()
+    address = (end.host, end.port) if isinstance(end, Target) else ("", 0)
+    near = trace_outages.add_for_address(session, near, start.cluster, address)
     return Continuation(caller, session.kube, source=start, destination=end, options=options).follow(near)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
+from meshkit.api import trace_outages
 from meshkit.federation.context import Context
 from meshkit.trace.exposed.collect import ports
 from meshkit.trace.exposed.collect.gather import trace_ports
@@ -38,6 +39,8 @@ def trace(  # noqa: PLR0913 - the options of the command
     else:
         ends = arguments.parse_path(context.federation, source, destination)
         found = mesh_follow_ups.conclude(context, gather.Trace(context, ends, path, by_name, headers=headers)())
+        pair = ends.source.datacenter, ends.destination.datacenter
+        found = trace_outages.add_for_mesh(context, found, [pair], ends.destination.service)
     return replace(found, took_s=context.clock.monotonic() - began)
 
 
@@ -45,4 +48,6 @@ def trace_exposure(context: Context, paths: Sequence[ExposedPath], request: Requ
     """Send a request to each exposed port, and return the diagnosis of the worst one."""
     began = context.clock.monotonic()
     found = exposed_follow_ups.conclude(context, trace_ports(context, paths, request))
+    pairs = {(each.caller.datacenter, each.server.datacenter) for each in paths}
+    found = trace_outages.add_for_mesh(context, found, pairs, paths[0].exposure.name)
     return replace(found, took_s=context.clock.monotonic() - began)

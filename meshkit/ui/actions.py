@@ -12,7 +12,7 @@ from meshkit.probes.layers import GATEWAY, NETWORK, RPC
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups.table import conclude
 from meshkit.trace.result import Diagnosis
 
 COUNT = 10
@@ -28,7 +28,7 @@ class Actions:
     def trace(self, source: str, destination: str) -> Diagnosis:
         """Trace the path between the mesh probes of two datacenters. This sends a request."""
         ends = (find_datacenter(self._context, name) for name in (source, destination))
-        return diagnose(Trace(self._context, create_route(*ends))())
+        return conclude(self._context, Trace(self._context, create_route(*ends))())
 
     def measure(self, source: str, destination: str) -> ProbeReport:
         """Probe the path between two datacenters on the layers that need no intention."""

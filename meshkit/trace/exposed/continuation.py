@@ -64,6 +64,7 @@ def join(near: Diagnosis, far: Diagnosis, handover: Handover) -> Diagnosis:
         observations=(*near.observations, str(handover), *far.observations),
         unavailable=(*near.unavailable, *far.unavailable),
         recent_changes=(*far.recent_changes, *near.recent_changes),
+        recent_outages=tuple(dict.fromkeys((*near.recent_outages, *far.recent_outages))),
         took_s=near.took_s + far.took_s,
         tag=near.tag,
         via=near.via,
