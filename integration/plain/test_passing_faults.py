@@ -55,6 +55,7 @@ def test_watch_reports_rollout_without_delay(w):
     spec = real.create_spec(real.create_nginx_script("server { listen 8080; return 200 ok; }"), 8080)
     template = {"metadata": {"labels": {"app": "rolling"}}, "spec": spec}
     workload = {"replicas": 2, "selector": {"matchLabels": {"app": "rolling"}}, "template": template}
+    workload["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}  # deletes a pod without waiting for a new one
     w.create("apps/v1", "Deployment", "rolling", spec=workload)
     process = w.start_watch(url(w, app="rolling", endpoints=2), duration="45s")
     w.lab.kubectl(HERE, "-n", SPACE, "rollout", "restart", "deployment/rolling")
