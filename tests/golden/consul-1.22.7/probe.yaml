@@ -414,7 +414,7 @@ rules:
 ---
 # Source: mesh-probe/templates/role.yaml
 # The agent may update its own ConfigMaps. meshkit creates them, because "create" can't be limited to names. Neither can
-# "list", which finds the results of an earlier pod. So the agent can read all ConfigMaps in this namespace, but no Secrets.
+# "list", which finds the results of an earlier pod. So the agent can read all ConfigMaps in this namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -443,16 +443,25 @@ rules:
       - mesh-probe-results-7
       - mesh-probe-results-15m-0
       - mesh-probe-results-6h-0
+      - mesh-probe-results-outages-0
       - mesh-probe-results-15m-1
       - mesh-probe-results-6h-1
+      - mesh-probe-results-outages-1
       - mesh-probe-results-15m-2
       - mesh-probe-results-6h-2
+      - mesh-probe-results-outages-2
       - mesh-probe-results-15m-3
       - mesh-probe-results-6h-3
+      - mesh-probe-results-outages-3
       - mesh-probe-results-15m-4
       - mesh-probe-results-6h-4
+      - mesh-probe-results-outages-4
       - mesh-probe-results-15m-5
       - mesh-probe-results-6h-5
+      - mesh-probe-results-outages-5
+      - mesh-probe-results-changes-0
+      - mesh-probe-results-changes-1
+      - mesh-probe-results-ongoing-0
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
