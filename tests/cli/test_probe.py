@@ -18,7 +18,7 @@ from meshkit.federation.probe_targets.targets import MeshPlan
 from meshkit.probes import expect
 from meshkit.probes.control import results, runs, schedules
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.specs import probes
 from report.probe_reports import create_report
 
@@ -58,9 +58,9 @@ class Probing:
         self.asked.append(("results", since_s))
         return self.answer
 
-    def deploy(self, context: Any, wanted: Sequence[ProbeSpec]) -> None:
+    def deploy(self, context: Any, spec: ScheduleSpec) -> None:
         del context
-        self.asked.append(("schedule", tuple(wanted)))
+        self.asked.append(("schedule", spec))
 
     def remove(self, context: Any) -> bool:
         del context
@@ -212,7 +212,7 @@ def test_schedule_prints_plan_on_stderr(meshkit: Meshkit, probing: Probing, tmp_
 
 def test_default_schedule_probes_all_layers(meshkit: Meshkit, probing: Probing) -> None:
     assert meshkit("probe", "schedule", "--yes").code == 0
-    assert probing.asked == [("schedule", (ProbeSpec("layers"),))]
+    assert probing.asked == [("schedule", ScheduleSpec((ProbeSpec("layers"),)))]
 
 
 def test_schedule_list_merges_equal_entries(meshkit: Meshkit, probing: Probing) -> None:

@@ -281,6 +281,7 @@ def test_only_package_pods_writes_pod_specs():
         "expose/admission.py",  # multiplies the proxies' containers for a dry run
         "federation/install/releases.py",  # selects fields to compare
         "federation/preflight/admission_objects.py",  # combines the charts' containers for a dry run
+        "trace/plain/causes/repairs.py",  # prints a patch for the user's own workload
     }
     manifests = {each for each in SOURCE.rglob("*.yaml") if re.search(r"(?m)^\s*containers:", each.read_text())}
     assert manifests == {SOURCE / "lab/addons.yaml"}

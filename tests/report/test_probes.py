@@ -139,8 +139,8 @@ def test_remarks_group_layers_with_same_status() -> None:
 def test_json_keys() -> None:
     found = probes.as_json(report_with_text("x"))
     assert list(found) == [
-        *("federation", "began", "ended", "succeeded", "series", "links", "expectations", "target_statuses"),
-        *("unhealthy", "missing", "notes"),
+        *("federation", "began", "ended", "succeeded", "outages", "series", "links", "expectations"),
+        *("target_statuses", "unhealthy", "missing", "notes"),
     ]
     (series,) = found["series"]
     assert series.keys() - series["windows"][0] == {"from", "to", "service", "probe", "agent_unhealthy", "windows"}

@@ -106,6 +106,7 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
         "meshkit/errors.py",
         "meshkit/files/__init__.py",
         "meshkit/files/formats.py",
+        "meshkit/kubernetes.py",
         "meshkit/pods/__init__.py",
         "meshkit/runtime/__init__.py",
         "meshkit/runtime/file_limit.py",
