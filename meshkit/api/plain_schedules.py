@@ -91,7 +91,7 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     caller.say(f"{', '.join(names)}: a probe agent runs in namespace {session.clusters[0].namespace}")
     for kind in sorted(set(via.values())):
         caller.say(f"{', '.join(name for name in via if via[name] == kind)}: {ROUTE_TEXTS[kind]}")
-    return SchedulePlan(loaded, choice.options, releases, via, balancers, deletions)
+    return SchedulePlan(loaded, choice.options, releases, via, balancers, deletions=deletions)
 
 
 def install_schedule(caller: Caller, plan: SchedulePlan) -> None:

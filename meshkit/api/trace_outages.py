@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -34,7 +34,8 @@ def add_for_mesh(context: Context, found: Diagnosis, pairs: Collection[tuple[str
         return (series.source, series.destination) in pairs and (series.probe in LAYERS or series.service == service)
 
     clusters = [dc for dc in context.clusters if any(dc.name in pair for pair in pairs)]
-    return _add(found, _read(context, clusters), is_on_path, has_mesh=True)
+    records, unread = _read(context, clusters)
+    return _add(replace(found, unavailable=found.unavailable + unread), records, is_on_path, has_mesh=True)
 
 
 def add_for_address(session: AnySession, found: Diagnosis, source: str, address: tuple[str, int]) -> Diagnosis:
@@ -45,7 +46,8 @@ def add_for_address(session: AnySession, found: Diagnosis, source: str, address:
     services = {(each.name, each.namespace, each.port) for each in found.services}
     contexts = {source, *(each.context for each in found.services)}
     for namespace in (SCHEDULE_NAMESPACE, DEFAULT_NAMESPACE):
-        records = _read(session, [PlainCluster(each, each, namespace) for each in sorted(contexts)])
+        records, unread = _read(session, [PlainCluster(each, each, namespace) for each in sorted(contexts)])
+        found = replace(found, unavailable=found.unavailable + unread)
         names = contexts | {each.series.source for each in records.episodes}
         is_on_path = partial(_is_for_address, address=address, services=services, clusters=names)
         found = _add(found, records, is_on_path, has_mesh=namespace == DEFAULT_NAMESPACE)
@@ -62,17 +64,24 @@ def _is_for_address(
     return is_same or (episode.host.partition(".")[0], get_namespace(episode.host), episode.port) in services
 
 
-def _read(session: AnySession, clusters: Iterable[Cluster]) -> Records:
-    """Return the records of the clusters with a schedule. Many users of traces may not read them, so skip errors."""
+def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tuple[tuple[str, str], ...]]:
+    """Return the records of the clusters with a schedule, and why some of them are missing.
+
+    Many users of traces may not read schedules, so an unreadable schedule counts as none.
+    """
 
     def read(cluster: Cluster) -> Records:
-        if schedules.read_config_map(session, cluster) is None:
-            return Records()
         ask = partial(sources.read_page, session, cluster)
         return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
 
-    found, _ = call_all({each.name: partial(read, each) for each in clusters}, TIMEOUT_S)
-    return Records.join(list(found.values()))
+    scheduled, _ = call_all(
+        {each.name: partial(schedules.read_config_map, session, each) for each in clusters}, TIMEOUT_S
+    )
+    found, errors = call_all(
+        {each.name: partial(read, each) for each in clusters if scheduled.get(each.name)}, TIMEOUT_S
+    )
+    unread = tuple((f"recent outages in {name}", error.text) for name, error in errors.items())
+    return Records.join(list(found.values())), unread
 
 
 def _add(found: Diagnosis, records: Records, is_on_path: Callable[[Episode], bool], *, has_mesh: bool) -> Diagnosis:

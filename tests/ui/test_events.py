@@ -9,6 +9,7 @@ import pytest
 from meshkit.ui.events import Event, list_events, parse_revision, parse_warning
 from meshkit.ui.history import DAY_S
 from meshkit.ui.overview import as_json, create_overview
+from meshkit.ui.views.overview import verdict
 from meshkit.ui.world import Part
 from probes.outages.simulation import Fault, Simulation, layers
 from ui.worlds import NOW, create_world
@@ -38,6 +39,7 @@ def test_events_and_json_show_one_outage_for_all_clusters() -> None:
         pytest.approx(run.outages[0].ended, abs=0.01),
     )
     assert [each["text"] for each in as_json(seen)["outages"]] == [event.text]
+    assert '<a href="/events">1 outage in the last day</a>' in str(verdict(seen))
 
 
 def test_current_outage_has_no_end() -> None:

@@ -28,7 +28,7 @@ DEFAULTS: Mapping[str, Relevance] = {"kube-system": "all", "default": "nodes"}
 
 def describe(given: Sequence[str] | None) -> str:
     """Return a line for the plan. ``given`` are the user's namespaces, or None for the default."""
-    others = ", ".join((*DEFAULTS, "those of probed Services") if given is None else given)
+    others = ", ".join((*DEFAULTS, "those of probed Services") if given is None else dict.fromkeys(given))
     places = f"their namespace and in these: {others}" if others else "their namespace"
     return f"to list what changed before an outage, the agents may read events and pods in {places}"
 

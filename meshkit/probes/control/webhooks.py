@@ -58,6 +58,6 @@ def _send_test(session: AnySession, cluster: Cluster) -> bool:
         execution.send(b"send\n")
         lines = list(execution.lines(time.monotonic() + TIMEOUT_S, lambda: False))
     if problem := json.loads(lines[-1])["error"]:
-        hint = f"repair the receiver, or {schedule_secrets.create_hint(cluster, found.outages.webhook.url)}"
-        raise MeshkitError(problem, hint, scope=cluster.name)
+        change = schedule_secrets.create_hint(cluster, found.outages.webhook.url)
+        raise MeshkitError(problem, f"repair the receiver. To change its URL, {change}", scope=cluster.name)
     return True

@@ -133,6 +133,8 @@ def _list_traits(episode: Episode) -> Iterator[object]:
     yield series.source, episode.reason
     if series.probe in LAYERS:
         yield series.source
+    elif episode.host and series.destination == series.service:
+        yield episode.host.rstrip(".")  # several entries can probe one server
 
 
 def _is_consequence(episode: Episode, earlier: Episode) -> bool:

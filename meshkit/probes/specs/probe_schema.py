@@ -75,7 +75,7 @@ def _duration(least_s: float, most_s: float) -> Any:
     return Annotated[
         Any,
         AfterValidator(parse_duration),
-        Field(description=f"a duration {bounds}, such as {duration.EXAMPLES}"),
+        Field(description=f"a duration {bounds}"),
     ]
 
 
@@ -146,7 +146,7 @@ class ScheduleSchema(SchemaModel):
     nearby: Annotated[
         list[Annotated[str, Field(pattern=r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$")]],
         BeforeValidator(_to_list),
-        Field(max_length=MAX_NEARBY, description=f"a list of at most {MAX_NEARBY} namespaces"),
+        Field(max_length=MAX_NEARBY, description=f"a list of at most {MAX_NEARBY} names such as kube-system"),
     ] = None  # type: ignore[assignment]
 
 

@@ -81,6 +81,18 @@ def verdict(seen: Overview) -> Markup:
         lines = [examined, f"Not measured: {unmeasured} of {pairs} paths between the clusters."]
     else:
         lines = [examined, *(["All paths between the clusters work."] if pairs else [])]
+    if seen.is_complete and seen.outages and len(lines) < WORST:
+        lines.append(tag("a", f"{count(len(seen.outages), 'outage')} in the last day", href="/events"))
+    return tag(
+        "section",
+        tag("i", mark, aria_hidden="true"),
+        tag("div", tag("h1", headline, role="status"), [tag("p", line) for line in lines]),
+        _list_figures(seen),
+        class_=f"verdict {kind}",
+    )
+
+
+def _list_figures(seen: Overview) -> Markup:
     known = [path.median_s for path in seen.paths.values() if path.median_s and path.state != "unknown"]
     answering = sum(not dc.error for dc in seen.state.datacenters)
     working = len(seen.measured - seen.broken)
@@ -92,13 +104,7 @@ def verdict(seen: Overview) -> Markup:
     }
     if not seen.is_plain:
         values["next certificate"] = _describe_next_expiry(seen)
-    return tag(
-        "section",
-        tag("i", mark, aria_hidden="true"),
-        tag("div", tag("h1", headline, role="status"), [tag("p", line) for line in lines]),
-        facts(values),
-        class_=f"verdict {kind}",
-    )
+    return facts(values)
 
 
 def _describe_next_expiry(seen: Overview) -> str:

@@ -222,3 +222,13 @@ def test_damaged_episode_is_refused(change):
     check_line(line)
     with pytest.raises((TypeError, ValueError, AttributeError)):
         check_line(line | {"episode": line["episode"] | change})
+
+
+def test_entries_for_one_host_are_one_outage_although_their_reasons_differ():
+    home = target("home")
+    probes = [home, replace(target("cart"), target=home.target), target("other")]
+    faults = Fault(100, 160, ("home",), "refused"), Fault(100, 160, ("cart",)), Fault(100, 160, ("other",), "reset")
+
+    outages = Simulation(probes, *faults).run(200).outages
+
+    assert sorted(sorted(name for _, name in each.paths) for each in outages) == [["cart", "home"], ["other"]]

@@ -171,7 +171,7 @@ WRONG = {
     ),
     "an interval without a unit": (
         TCP + "    every: 10\n",
-        "4: probes.0.every: expected a duration from 100ms to 24h, such as 200ms",
+        "4: probes.0.every: expected a duration from 100ms to 24h",
     ),
     "a negative interval": (TCP + "    every: -10s\n", "4: probes.0.every: expected a duration"),
     "an interval of nothing": (TCP + "    every: 0s\n", "4: probes.0.every: expected a duration"),

@@ -1,0 +1,41 @@
+"""Test which outages a trace mentions."""
+
+import pytest
+
+from meshkit.api import trace_outages
+from meshkit.errors import UnreachableError
+from meshkit.probes.control import schedules, sources
+from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
+from meshkit.trace.result import Diagnosis
+from probes.outages.simulation import START, Fault, Simulation, target
+
+HEALTHY = Diagnosis("route", "healthy", (), None, None, (), (), (), 1.0)
+
+
+@pytest.fixture(autouse=True)
+def _schedule(monkeypatch):
+    stored = {SCHEDULE_NAMESPACE: {"data": {}}}
+    monkeypatch.setattr(schedules, "read_config_map", lambda _, cluster: stored.get(cluster.namespace))
+
+
+@pytest.mark.parametrize(("address", "count"), [(("web.shop.svc", 80), 1), (("web.shop.svc", 81), 0), (("db", 80), 0)])
+def test_only_outages_of_traced_address_count(monkeypatch, address, count):
+    records = Simulation([target("web")], Fault(20)).run(60).records
+    page = {"records": records.as_json(), "recorded_since": START, "unreadable": {}}
+    page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}}
+    monkeypatch.setattr(sources, "read_page", lambda *_: page)
+
+    found = trace_outages.add_for_address(None, HEALTHY, "aks", address)
+
+    assert (len(found.recent_outages), found.unavailable) == (count, ())
+
+
+def test_silent_agent_is_named(monkeypatch):
+    def fail(*_):
+        raise UnreachableError("no response")
+
+    monkeypatch.setattr(sources, "read_page", fail)
+
+    found = trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
+
+    assert found.unavailable == (("recent outages in aks", "no response"),)
