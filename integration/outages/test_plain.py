@@ -17,10 +17,10 @@ NAME = f"{PREFIX}{WORKER}-lone"
 
 @pytest.fixture(scope="module")
 def world():
-    """Keep all pods on the first node."""
+    """Keep all pods on the first node, also those of DNS."""
     with open_lab((), (NAME,), "--nodes=2") as lab:
         made = World(lab, "meshkit-probes")
-        lab.kubectl(NAME, "cordon", made.clusters[NAME].nodes[1].name)
+        lab.kubectl(NAME, "drain", "--ignore-daemonsets", made.clusters[NAME].nodes[1].name)
         made.install()
         yield made
 

@@ -78,7 +78,11 @@ class World:
         return [each for each in self.read_report(since).outages if each.began >= since]
 
     def wait_for_outage(self, since, condition, what):
-        wait_for(lambda: any(map(condition, self.read_outages(since))), what)
+        try:
+            wait_for(lambda: any(map(condition, self.read_outages(since))), what)
+        except DeadlineError as error:
+            error.add_note(self.probe("results", check=False).stdout)
+            raise
         return next(filter(condition, self.read_outages(since)))
 
     def read_messages(self, name):
