@@ -12,6 +12,7 @@ from tracing.world import program_at
 
 from meshkit import Fleet
 from meshkit.backends.kube import KubeClient
+from meshkit.errors import DeadlineError
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.lab import cluster_registry, command
 from meshkit.pods.images import DEFAULT_IMAGE

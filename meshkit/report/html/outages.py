@@ -17,5 +17,7 @@ def list_outages(report: ProbeReport) -> Markup:
             f" {texts.describe_fault(outage, has_mesh=bool(report.federation))}",
             *(tag("small", line) for line in texts.list_details(outage, report.ended)),
         ]
-        items.append(finding(texts.SIGNS[outage.severity], texts.format_times(outage, report.ended), content))
+        times, bracket, duration = texts.format_times(outage, report.ended).partition("(")
+        title = times + bracket + duration.replace(" ", "\N{NO-BREAK SPACE}")
+        items.append(finding(texts.SIGNS[outage.severity], title, content))
     return findings(items)
