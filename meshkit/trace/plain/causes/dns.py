@@ -210,10 +210,11 @@ def _detect_dns_server_error(e: PlainEvidence) -> Detections:
 )
 def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
     if e.works_with(Variation.OTHER_ADDRESS):
-        origin = "/etc/hosts" if e.lookups[0].from_hosts else e.lookups[0].names[-1]
+        origin = "/etc/hosts" if e.lookups[0].from_hosts else f"with a search domain, {e.lookups[0].names[-1]}"
         fix = "correct hostAliases in the pod's template" if e.lookups[0].from_hosts else "end the name with a dot"
         working = e.variations[Variation.OTHER_ADDRESS][0].address
-        yield Detection(f"{origin} has {e.addresses[0]}, which fails; DNS has {working}, which works", fix=fix)
+        problem = "whose certificate is invalid" if e.works else "which fails"
+        yield Detection(f"{origin} has {e.addresses[0]}, {problem}; DNS has {working}, which works", fix=fix)
 
 
 @CAUSES.add(

@@ -108,7 +108,16 @@ def _detect_destination_not_listening(e: PlainEvidence) -> Detections:
         else:
             ports = ", ".join(map(str, sorted({port for _, port in sockets.listeners})[:10])) or "none"
             text = f"doesn't listen on port {endpoint.port}; its open {e.transport} ports are: {ports}"
-            yield replace(_detect(endpoint, text), fix=_correct_port(e, endpoint, sockets))
+            fix = _exclude_workload(e, endpoint) or _correct_port(e, endpoint, sockets)
+            yield replace(_detect(endpoint, text), fix=fix)
+
+
+def _exclude_workload(e: PlainEvidence, endpoint: Endpoint) -> str:
+    """Return a fix if the failing endpoints belong to another workload than those that work."""
+    failing = list(find_failing(e))
+    if endpoint in failing and (workload := find_shared(failing, list_others(e, failing)).get(WORKLOAD)):
+        return f"keep the pods of {workload} out of the Service's selector: {{kubectl}} get pods --show-labels"
+    return ""
 
 
 def _correct_port(e: PlainEvidence, endpoint: Endpoint, sockets: Sockets) -> str:
@@ -205,10 +214,10 @@ def _advise_on_failing(e: PlainEvidence, endpoint: Endpoint) -> str:
     """Return the fix that follows from what the failing endpoints share."""
     if not endpoint.pod:
         return ""
+    if fix := _exclude_workload(e, endpoint):
+        return fix
     failing = list(find_failing(e))
     shared = find_shared(failing, list_others(e, failing))
-    if WORKLOAD in shared:
-        return f"keep the pods of {shared[WORKLOAD]} out of the Service's selector: {{kubectl}} get pods --show-labels"
     if REVISION in shared:
         advice = f"replace revision {shared[REVISION]} with the revision that works"
     elif "readinessProbe" in find_server(endpoint.pod, endpoint.port):

@@ -10,7 +10,8 @@ from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.plain.causes import repairs
 from meshkit.trace.plain.causes.endpoints import find_empty
 from meshkit.trace.plain.evidence import PlainEvidence
-from meshkit.trace.plain.path import Backend
+from meshkit.trace.plain.path import Backend, Endpoint
+from meshkit.trace.plain.pod.messages import TIMEOUT
 from meshkit.trace.plain.policies import find_port, get_stable_labels
 
 CAUSES = Causes[PlainEvidence]("service")
@@ -194,4 +195,17 @@ def _detect_service_not_forwarded(e: PlainEvidence) -> Detections:
         and is_clean
         and len(e.direct) == len(backend.ready)
     ):
-        yield Detection(f"at {e.addresses[0]}, {e.describe_failures()}; all direct requests to the endpoints work")
+        text = f"at {e.addresses[0]}, {e.describe_failures()}; all direct requests to the endpoints work"
+        if endpoint := _find_untranslated(e):
+            text += f"; the handshakes of {endpoint} on the source's node get reset, so its replies bypass the NAT"
+            fix = "load the module br_netfilter on node {node}, and set net.bridge.bridge-nf-call-iptables to 1"
+            yield Detection(text, fix=fix)
+        else:
+            yield Detection(text)
+
+
+def _find_untranslated(e: PlainEvidence) -> Endpoint | None:
+    """Return an endpoint on the source's node whose replies keep its own address, so that the source resets them."""
+    reset = [each for each, inside in e.inside.items() if inside.count("EmbryonicRsts")]
+    is_local = {each.node for each in reset} == {e.pod["spec"].get("nodeName")}
+    return reset[0] if is_local and e.failure and e.failure.error == TIMEOUT else None

@@ -10,7 +10,7 @@ from itertools import cycle, islice
 from typing import Any, NamedTuple
 
 from meshkit.trace.plain.causes.endpoints import find_failing
-from meshkit.trace.plain.collect import idle, negotiation
+from meshkit.trace.plain.collect import idle, negotiation, shadowing
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.inspection import Inspector
 from meshkit.trace.plain.collect.variations import vary
@@ -72,6 +72,7 @@ def measure(evidence: PlainEvidence, agent: Agent, inspector: Inspector) -> None
     if evidence.works and evidence.needs_own_answer and not evidence.inside:
         inspector.ask_pods()
     if evidence.works:
+        shadowing.measure(evidence, agent, request)
         idle.measure(evidence, agent, request)
 
 

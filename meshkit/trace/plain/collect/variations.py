@@ -47,10 +47,11 @@ def vary(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tu
     if not evidence.works or is_rejected:
         yield from _vary_failure(evidence, request, failure or evidence.attempts[0])
     if not evidence.works:
-        yield from _vary_address(evidence, agent, request)
+        yield from vary_address(evidence, agent, request)
 
 
-def _vary_address(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
+def vary_address(evidence: PlainEvidence, agent: Agent, request: Request) -> Iterator[tuple[Variation, Request]]:
+    """Yield a request to the address that the hosts file or a search domain hides, if there is one."""
     if evidence.lookups and not (first := evidence.lookups[0]).error:
         name = evidence.target.host if first.from_hosts else f"{evidence.target.host.rstrip('.')}."
         if first.from_hosts or ("." in evidence.target.host and ".svc" not in name and f"{first.names[-1]}." != name):
