@@ -16,6 +16,10 @@ SLOW = """cat > /tmp/slow << 'END'
 sleep 2; printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n'; sleep 1
 END
 nc -ll -p 8081 -e sh /tmp/slow &"""
+LATE_GREETING = """cat > /tmp/greet << 'END'
+sleep 1.5; printf 'SSH-2.0-late\\r\\n'; sleep 1
+END
+nc -ll -p 2222 -e sh /tmp/greet"""
 PAGES = """location / { return 200; } location /mixed { return %d; }
 location /slow { proxy_pass http://127.0.0.1:8081; }
 location /tenant { set $both $http_x_tenant$http_user_agent; if ($both != blue) { return 500; } return 200; }"""
@@ -131,6 +135,20 @@ def test_slow_application_degrades_path(shop):
     found = trace_exposure(shop, "pair", "--path=/slow")
     require_cause(found, "exposure_slow", "the application took")
     assert (found["verdict"], found["first_broken"]) == ("degraded", "service")
+
+
+def test_late_greeting_degrades_tcp_path(shop):
+    pod = create_pod("late", LATE_GREETING, readinessProbe={"tcpSocket": {"port": 2222}, "periodSeconds": 2})
+    pod["metadata"]["labels"] = {"app": "late"}
+    service = create_object(
+        "v1", "Service", "late", spec={"selector": {"app": "late"}, "ports": [{"port": 22, "targetPort": 2222}]}
+    )
+    shop.apply(shop.far, SERVING, pod, service)
+    shop.kubectl(shop.far, SERVING, "wait", "--for=condition=Ready", "pod/late", "--timeout=120s")
+    shop.expose("late", only_far=True)
+    found = trace_exposure(shop, "late")
+    require_cause(found, "exposure_slow", "the application took")
+    assert found["verdict"] == "degraded"
 
 
 def test_failing_pod_is_named_whichever_pod_answers(shop):

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import base64
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from urllib.parse import unquote
 
 from meshkit.errors import UsageError
 from meshkit.redaction.messages import remember
@@ -14,6 +17,7 @@ MAX_BYTES = 32 << 10
 """The size of all headers together. Envoy accepts 60 KiB by default, and nginx 32 KiB."""
 NAME = re.compile(r"[-!#$%&'*+.^_`|~0-9A-Za-z]+")  # RFC 9110, section 5.6.2
 VALUE = re.compile(r"[\t -~]*")
+PARAMETER = re.compile(r'="?([^\s;,"]+)')
 FRAMING = frozenset({"content-length", "transfer-encoding"})
 EXAMPLE = "quote each header, as in: -H 'Accept: application/json'"
 
@@ -25,8 +29,19 @@ def parse_headers(lines: Iterable[str]) -> Headers:
         raise UsageError(f"--header: the headers are larger than {MAX_BYTES >> 10} KiB", hint="send fewer headers")
     for name, value in headers:
         if name.lower() != "host":  # findings must still name the rules and certificates for this host
-            remember(value, value.rpartition(" ")[2])  # servers log tokens without the word Bearer
+            remember(value, *_list_parts(value))
     return headers
+
+
+def _list_parts(value: str) -> Iterator[str]:
+    """Yield the parts that a server may log alone: a token, the values of cookies, and a decoded password."""
+    scheme, _, token = value.rpartition(" ")
+    yield token
+    for parameter in PARAMETER.findall(value):
+        yield from (parameter, unquote(parameter))
+    if scheme.strip().lower() == "basic":
+        with suppress(ValueError):
+            yield from base64.b64decode(token).decode().split(":", 1)
 
 
 def _parse_line(line: str, number: int) -> tuple[str, str]:

@@ -1,5 +1,6 @@
 """Test the option --header of ``meshkit trace``."""
 
+import base64
 import io
 import sys
 
@@ -56,3 +57,17 @@ def test_values_leave_later_messages_except_host():
     read_headers({"X-Session": f"Custom {PRIVATE}", "Host": "shop.example"})
 
     assert redact(f"shop.example rejects {PRIVATE}") == "shop.example rejects <redacted: credential>"
+
+
+@pytest.mark.parametrize(
+    "header",
+    [
+        f"Cookie: session={PRIVATE}; theme=dark",
+        f"Authorization: Basic {base64.b64encode(f'me:{PRIVATE}'.encode()).decode()}",
+    ],
+    ids=["cookie", "basic"],
+)
+def test_parts_of_values_leave_later_messages(header):
+    read_headers([header])
+
+    assert PRIVATE not in redact(f"the server rejects {PRIVATE}")

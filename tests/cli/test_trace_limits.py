@@ -1,9 +1,13 @@
 """Test trace and check with proxies that are old or at a limit."""
 
+import json
+
 import pytest
 
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
+from meshkit.consul import gateway_refusals
 from meshkit.expose.pod.names import CLOSED, MEMORY, REFUSED
+from meshkit.trace.exposed.collect import gather
 
 # ruff: noqa: F811 - the fixture
 
@@ -39,3 +43,14 @@ def test_limit_is_named_and_its_fix_raises_it(shop, status, code, words, raised)
 def test_closed_connection_is_never_healthy(shop):
     shop.answer(CLOSED, 200)
     assert shop.trace(code=1) == ("broken", "proxies_connection_closed")
+
+
+@pytest.mark.parametrize(("refused", "fix"), [(3, "run more mesh gateways"), (0, "in the proxies' log")])
+def test_closed_connection_leads_to_gateway_at_its_limit(shop, monkeypatch, refused, fix):
+    page = json.dumps({"stats": [{"name": f"listener.{gateway_refusals.OUT_OF_MEMORY}", "value": refused}]})
+    monkeypatch.setattr(gather, "read_routes", lambda *_: {})
+    for cluster in (shop.aks, shop.eks):
+        monkeypatch.setattr(cluster.loopback, "get", lambda *_: page)
+    shop.answer(CLOSED, 200)
+    assert shop.trace(code=1)[0] == "broken"
+    assert fix in shop.cause["fix"]

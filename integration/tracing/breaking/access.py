@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from functools import partial
 
 from tracing.breaking.breakage import breakage
@@ -47,7 +48,26 @@ def permissions_for_another_path(world: World) -> Iterator[None]:
     world.lab.meshkit("allow", world.source.name, there)
 
 
-@breakage("replication_stopped", "control plane", "any")
+@breakage("rbac_denied", "destination sidecar", words=("no intention allows requests from frontend to backend",))
+def intention_missing_behind_router(world: World) -> Iterator[None]:
+    """Add a route to a second healthy service, so that no single intention applies to the path."""
+    name = world.destination.name
+    spare = replace(world.destination, name="spare")
+    routes = [{"Match": {"HTTP": {"PathPrefix": "/spare"}}, "Destination": {"Service": spare.name}}]
+    with world.http():
+        world.config("service-defaults", spare.name, Protocol="http")
+        world.register(spare.sidecar())
+        world.config("service-router", name, Routes=routes)
+        world.configured(world.source, "/spare")
+        world.mends()
+        with intention_missing(world):
+            yield
+        world.no_config("service-router", name)
+        world.deregister_node(spare.node)
+        world.no_config("service-defaults", spare.name)
+
+
+@breakage("replication_stopped", "control plane", "any", words=("doesn't have the replication token",))
 def replication_stopped(world: World) -> Iterator[None]:
     delete_token(world, "replication")
     secondary = next(dc.name for dc in world.context.federation.secondaries)

@@ -17,7 +17,7 @@ def dns_not_forwarded(world: World) -> Iterator[None]:
     yield
 
 
-@breakage("dns_not_forwarded", "lookup", "degraded")
+@breakage("dns_not_forwarded", "lookup", "degraded", words=("is not from meshkit",))
 def dns_forwarded_to_nobody(world: World) -> Iterator[None]:
     before = world.dns(world.source.datacenter)
     world.write_dns(world.source.datacenter, f"{before}\nconsul:53 {{\n    errors\n    forward . {NOBODY}\n}}\n")

@@ -211,7 +211,7 @@ def sidecar_of_another_trust_domain(world: World) -> Iterator[None]:
         yield
 
 
-@breakage("roots_differ", "destination sidecar")
+@breakage("roots_differ", "destination sidecar", words=("no CA root of its own datacenter",))
 def sidecar_of_another_ca(world: World) -> Iterator[None]:
     with impostor.registered(world, _spiffe(world)):
         yield

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from meshkit.expose.pod.names import PROXY
 from meshkit.kubernetes import kubectl
 from meshkit.trace.cause import Finding
-from meshkit.trace.exposed.causes.access import CAUSES, CONTINUES, JWT_REQUIRED
+from meshkit.trace.exposed.causes.access import CAUSES, CONTINUES
 from meshkit.trace.hops import Hop
 from meshkit.trace.result import Diagnosis, HopResult, PathService
 
@@ -118,8 +118,6 @@ def _is_explained_by_exposure(near: Diagnosis, far: Diagnosis) -> bool:
     if far.verdict == "unknown":  # the proxies accept connections even if nothing behind them works
         return near.verdict == "healthy" and near.tested != "application"
     is_behind = near.verdict == "degraded" and near.first_broken not in BEFORE
-    if is_behind and any(each.code == JWT_REQUIRED for each in far.other_findings):
-        return True
     return far.verdict == "degraded" and (near.verdict == "healthy" or is_behind)
 
 

@@ -163,7 +163,7 @@ def _list_observations(evidence: ExposedEvidence) -> Iterator[str]:
     for address, result in evidence.connections.items():
         yield f"connection from a proxy in {path.server} to {address}: {result}"
     for address, direct in evidence.direct.items():
-        result = direct["error"] or f"HTTP status {direct['status']}"
+        result = direct["error"] or (f"HTTP status {direct['status']}" if direct["status"] else CONNECTED)
         yield f"request from a proxy in {path.server} to {address}: {result} ({direct['seconds']:.2f} s)"
     if evidence.mesh:
         yield from (f"between the mesh probes: {line}" for line in evidence.mesh.observations)

@@ -31,6 +31,11 @@ REQUEST = "request"
 """The name of the test request among the data sources."""
 
 
+def has_failed(answer: Json) -> bool:
+    """Return whether a test request got no response, a proxy's error or a server error."""
+    return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
+
+
 @dataclass(frozen=True)
 class ExposedPath:
     """A path to one port in one datacenter. ``caller`` has the imported Service that the pods in ``origin`` use."""
@@ -243,24 +248,31 @@ class ExposedEvidence:
 
     @property
     def is_slow(self) -> bool:
-        """Whether the last request to the destination succeeded late. The time of a TCP test includes waiting."""
+        """Whether the last request to the destination succeeded late."""
         answer = self.repeated or self.answer
-        if not answer or not self.succeeded or self.is_elsewhere or self.path.port.protocol == "tcp":
+        if not answer or not self.succeeded or self.is_elsewhere:
             return False
-        return bool(answer["seconds"] > SLOW_S + ROUND_TRIPS * self.rtt_s)
+        used = [report["rtt_s"] or 0.0 for each in self.imports for report in each.values() if report["weight"]]
+        return bool(answer["seconds"] > SLOW_S + ROUND_TRIPS * max(used, default=self.rtt_s))
+
+    @property
+    def slow_directly(self) -> dict[str, float]:
+        """The seconds after which the application's slow addresses have answered."""
+        return {
+            at: each["seconds"] for at, each in self.direct.items() if not each["error"] and each["seconds"] > SLOW_S
+        }
 
     @property
     def failed_directly(self) -> dict[str, Json]:
         """The failed answers of the application's addresses that accept connections."""
         connected = {at: each for at, each in self.direct.items() if "connect_s" in each}
-        return {at: each for at, each in connected.items() if each["error"] or each["status"] >= SERVER_ERROR}
+        return {at: each for at, each in connected.items() if has_failed(each)}
 
     @property
     def affected(self) -> list[str]:
         """The application's addresses whose connections fail, or else whose requests fail or are slow."""
         unconnected = [at for at, result in self.connections.items() if result != CONNECTED]
-        slow = [at for at, each in self.direct.items() if each["seconds"] > SLOW_S]
-        return unconnected or list(self.failed_directly) or slow
+        return unconnected or list(self.failed_directly) or list(self.slow_directly)
 
     def describe_affected(self, affected: Collection[str], tested: Collection[str]) -> str:
         """Return the end of a finding's text, which names the affected pods if others are unaffected."""

@@ -17,20 +17,25 @@ TIMEOUT_S = 10.0
 
 @dataclass(frozen=True)
 class Conclusion:
-    """More evidence for a finding. ``fix`` replaces the general fix, and is empty if the evidence doesn't decide."""
+    """More evidence for a finding. ``fix`` replaces the general fix, and is empty if the evidence doesn't decide.
+
+    ``reason`` is another finding that leads to this one, and whose fix applies.
+    """
 
     text: str
     fix: str = ""
+    reason: Finding | None = None
 
 
 Step = Callable[[], Conclusion | None]
+ListSteps = Callable[[Finding], Iterable[Step]]
 
 
-def follow_up(diagnosis: Diagnosis, list_steps: Callable[[Finding], Iterable[Step]]) -> Diagnosis:
+def follow_up(diagnosis: Diagnosis, list_steps: ListSteps) -> Diagnosis:
     """Run the steps of the cause, the errors and the warnings. Each finding's steps end with the first fix."""
     findings = [each for each in diagnosis.other_findings if each.severity in ("error", "warning")]
     findings += [diagnosis.cause] if diagnosis.cause else []
-    results, errors = call_all({each: partial(_conclude, each, list_steps(each)) for each in findings}, TIMEOUT_S)
+    results, errors = call_all({each: partial(_conclude, each, list_steps) for each in findings}, TIMEOUT_S)
     concluded = {old: new for old, (new, _) in results.items()}
     errors |= {old: error for old, (_, error) in results.items() if error}
     unavailable = {f"details of {finding.code}": error.message for finding, error in errors.items()}
@@ -42,15 +47,18 @@ def follow_up(diagnosis: Diagnosis, list_steps: Callable[[Finding], Iterable[Ste
     )
 
 
-def _conclude(finding: Finding, steps: Iterable[Step]) -> tuple[Finding, MeshkitError | None]:
+def _conclude(finding: Finding, list_steps: ListSteps) -> tuple[Finding, MeshkitError | None]:
     """Stop at a step that fails, because later steps rely on what it rules out."""
-    for step in steps:
+    for step in list_steps(finding):
         try:
             conclusion = step()
         except MeshkitError as error:
             return finding, error
         if conclusion and conclusion.text:
             finding = replace(finding, text=f"{finding.text}; {conclusion.text}")
+        if conclusion and conclusion.reason:
+            reason, failure = _conclude(conclusion.reason, list_steps)
+            return replace(finding, fix=reason.fix), failure
         if conclusion and conclusion.fix:
             return replace(finding, fix=hints.complete(conclusion.fix)), None
     return finding, None

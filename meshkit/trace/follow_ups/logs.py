@@ -25,19 +25,26 @@ def clean(line: str) -> str:
 
 
 def quote_problem(
-    kube: Kube, pods: Sequence[Manifest], subject: str = "", *, skipped: Collection[str] = ()
+    kube: Kube, pods: Sequence[Manifest], subject: str = "", *, skipped: Collection[str] = (), fix: str = ""
 ) -> Conclusion | None:
-    """Return the latest recent error that matches the pattern ``subject``, except in ``skipped`` containers."""
+    """Return the latest recent error that matches the pattern ``subject``, except in ``skipped`` containers.
+
+    ``fix`` applies only if there is such an error.
+    """
     found = []
+    has_log = False
     for pod in pods[:MAX_PODS]:
         for container in {each["name"] for each in get_containers(pod)}.difference(skipped):
             log = kube.history(get_name(pod), pod["metadata"]["namespace"], container, 60 * RECENT_MINUTES)
+            has_log = has_log or bool(log)
             lines = [each for each in log.splitlines() if PROBLEM.search(each) and re.search(subject, each)]
             found += [(line, get_name(pod)) for line in lines[-1:]]
     if found:
         line, name = max(found)  # each line starts with its time
-        return Conclusion(f"pod {name} logged: {clean(line.partition(' ')[2])}")
+        return Conclusion(f"pod {name} logged: {clean(line.partition(' ')[2])}", fix)
     names = " and pod ".join(map(get_name, pods[:MAX_PODS]))
+    if pods and not has_log:  # a log that the user may not read is empty too
+        return Conclusion(f"pod {names} has no readable log of the last {RECENT_MINUTES} minutes")
     return Conclusion(f"pod {names} logged no related error in the last {RECENT_MINUTES} minutes") if pods else None
 
 

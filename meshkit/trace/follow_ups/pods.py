@@ -30,8 +30,18 @@ def create_command(kube: Kube, pod: Manifest, verb: str) -> str:
 
 
 def list_pods(kube: Kube, namespace: str, selector: str) -> list[Manifest]:
-    """Return the matching pods that are not being deleted."""
-    return [pod for pod in kube.list("Pod", namespace, selector=selector) if "deletionTimestamp" not in pod["metadata"]]
+    """Return the matching pods that are not being deleted. Ended pods, such as evicted ones, count only if all are."""
+    found = [
+        pod for pod in kube.list("Pod", namespace, selector=selector) if "deletionTimestamp" not in pod["metadata"]
+    ]
+    return [pod for pod in found if get_value(pod, "status.phase") not in ("Failed", "Succeeded")] or found
+
+
+def create_replacement_fix(kube: Kube, pod: Manifest) -> str:
+    """Return the fix that replaces a pod. Offer no command for a pod that Kubernetes would not create again."""
+    if pod["metadata"].get("ownerReferences"):
+        return f"replace the pod: {create_command(kube, pod, 'delete')}"
+    return f"re-create pod {get_name(pod)} from its manifest, because it has no controller"
 
 
 def explain_workload(kube: Kube, ref: Ref, selector: str) -> Conclusion | None:

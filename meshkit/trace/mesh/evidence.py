@@ -28,6 +28,9 @@ TAGGED_REQUEST = "tagged request"
 SOURCE_POD = "source pod"
 DESTINATION_POD = "destination pod"
 
+FILTER_BODIES = ("fault filter abort", "local_rate_limited", "Jwt ")
+"""The starts of the responses of Envoy's filters. The source's sidecar forwards them like those of the service."""
+
 Entries = Mapping[str, Mapping[str, Mapping[str, Any]]]
 """Config entries by kind and name. Kinds that could not be read are missing."""
 
@@ -296,16 +299,16 @@ class Evidence:
     def is_refused_by_envoy(self) -> bool:
         """Whether an Envoy returned a 4xx status itself, because of a limit or a missing route.
 
-        In this case, the only instance of the service received nothing. Without counters, the headers decide.
+        In this case, the only instance of the service received nothing. Without counters, the response decides.
         """
         request = self.request
         proxy = self.destination.sidecar
         if request is None or not CLIENT_ERROR <= request.status < SERVER_ERROR:
             return False
-        if proxy is None:
-            return request.is_forwarded is False and "server: envoy" in request.head
-        if not self.destination.has_one_sidecar:
-            return False
+        if proxy is None or not self.destination.has_one_sidecar:
+            lacks_header = request.is_forwarded is False and "server: envoy" in request.head
+            is_from_source = self.source.sidecar is None and lacks_header
+            return is_from_source or (proxy is None and request.body.startswith(FILTER_BODIES))
         there = self.route.destination
         chain = self.source.chain
         targets = {(target.service, target.datacenter) for target in chain.targets} if chain else set()

@@ -25,6 +25,8 @@ ABORTED = create(PLAIN_HOPS, "broken", "response_aborted", "application", PROXY_
 BLOCKED = create(PLAIN_HOPS, "broken", "egress_policy_denies", "egress policy")
 EXPIRED = create(PLAIN_HOPS, "broken", "tls_expired", "application")
 WORKING = create(PATH, "healthy")
+FLAKY = create(PLAIN_HOPS, "degraded", "intermittent", "application")
+GUARDED = replace(WORKING, other_findings=(Finding("jwt_required", "destination sidecar", "eks", "", "", "", "note"),))
 DOWN = create(PATH, "broken", "application_no_pods", "service")
 KILLED = create(PATH, "degraded", "exposure_oom_kill", "service")
 
@@ -40,6 +42,7 @@ KILLED = create(PATH, "degraded", "exposure_oom_kill", "service")
         (ABORTED, DOWN, "broken", "application_no_pods"),
         (ABORTED, WORKING, "broken", "response_aborted"),
         (BLOCKED, DOWN, "broken", "egress_policy_denies"),
+        (FLAKY, GUARDED, "degraded", "intermittent"),
         (EXPIRED, KILLED, "broken", "tls_expired"),
     ],
 )

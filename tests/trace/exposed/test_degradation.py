@@ -5,29 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from fakes.clock import START
+from fakes.exposed_evidence import FAST, FIRST, SECOND, SLOW, WORKING
 from fakes.restarted_pods import create_restarted
 from meshkit.backends.base.kube import Reply
-from meshkit.model.exposure import ExposedPort, Exposure, Place, Source
 from meshkit.trace.exposed.causes import application, degradation
-from meshkit.trace.exposed.evidence import Application, ExposedEvidence, ExposedPath, Proxies
+from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.exposed.follow_ups.application import explain_tls
-
-CALLER = Place("aks", "web")
-SERVER = Place("eks", "shop")
-PORT = ExposedPort("", 80, "http")
-EXPOSURE = Exposure("api", "shop", "api", (Source("eks"),), (CALLER,), (PORT,))
-FAST = {"status": 200, "error": "", "seconds": 0.1, "lookup_s": 0.0, "connect_s": 0.0}
-SLOW = FAST | {"seconds": 2.0}
-FIRST = "10.0.0.1:80"
-SECOND = "10.0.0.2:80"
-WORKING = ExposedEvidence(
-    ExposedPath(EXPOSURE, PORT, CALLER, CALLER, SERVER),
-    Proxies(CALLER, "aks", {}, now=START),
-    Proxies(SERVER, "eks", {}, now=START),
-    answer=FAST,
-    application=Application([create_restarted(f"api-{n}", "Completed", address=f"10.0.0.{n}") for n in (1, 2)]),
-)
 
 
 def detect(**changes):
@@ -44,6 +27,8 @@ def detect(**changes):
         (SLOW | {"connect_s": 1.0}, FAST, ["source sidecar"]),
         (SLOW, FAST, ["destination sidecar"]),
         (SLOW, SLOW, ["service"]),
+        (SLOW, SLOW | {"status": 0}, ["service"]),
+        (SLOW, SLOW | {"status": 0, "error": "client timed out"}, ["service"]),
     ],
 )
 def test_slow_request_names_its_phase(repeated, direct, hops):
@@ -78,3 +63,11 @@ def test_only_pod_that_answers_client_hello_needs_tls(reply, has_fix):
     subject = SimpleNamespace(evidence=evidence, kube=SimpleNamespace(loopback_send=send))
 
     assert bool(explain_tls(subject).fix) == has_fix
+
+
+def test_answer_of_other_datacenter_hides_no_errors(monkeypatch):
+    monkeypatch.setattr(ExposedEvidence, "receivers", ["aks", "eks"])
+
+    assert detect(direct={FIRST: FAST | {"status": 500}}) == [
+        ("application_errors", "service", "api in eks returned HTTP status 500")
+    ]

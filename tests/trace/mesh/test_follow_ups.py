@@ -7,11 +7,9 @@ from datetime import timedelta
 import pytest
 
 from fakes import evidence as seen
-from fakes.federation import FakeFederation
 from fakes.loopback import FileContent
 from fakes.restarted_pods import create_restarted
 from meshkit.errors import ForbiddenError
-from meshkit.federation import runner
 from meshkit.trace.cause import Finding
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.trace.exposed.follow_ups import table as exposed
@@ -21,15 +19,6 @@ from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.mesh.follow_ups.subject import Subject
 from meshkit.trace.mesh.follow_ups.table import STEPS
-
-
-@pytest.fixture(scope="module")
-def context(tmp_path_factory):
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MESHKIT_STATE_DIR", str(tmp_path_factory.mktemp("state")))
-        world = FakeFederation()
-        runner.run(world.context())
-        yield world.context()
 
 
 def with_pod(manifest):
@@ -49,7 +38,8 @@ def test_steps_accept_complete_and_missing_evidence(context, cause):
     finding = Finding(cause.code, cause.hop, "aks", "", "", "", "error")
     for evidence in (complete, missing):
         for step in STEPS[cause.code]:
-            assert "None" not in str(step(Subject(context, evidence, finding)) or "")
+            found = step(Subject(context, evidence, finding)) or Conclusion("")
+            assert "None" not in found.text + found.fix
 
 
 def test_steps_end_with_first_fix_or_error():

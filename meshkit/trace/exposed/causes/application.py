@@ -13,6 +13,7 @@ from meshkit.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 
 RESET = "destination upstream_reset_before_response_started"
 READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"
+READ_HOST_LOG = "read the application's log on its host"
 
 CAUSES = Causes[ExposedEvidence]("service")
 
@@ -65,7 +66,7 @@ def _describe_application(evidence: ExposedEvidence) -> str:
 
 
 def _create_detection(evidence: ExposedEvidence, text: str) -> Detection:
-    fix = "read the application's log on its host" if evidence.path.host else ""
+    fix = READ_HOST_LOG if evidence.path.host else ""
     affected = evidence.describe_affected(evidence.failed_directly, evidence.direct)
     return Detection(f"{_describe_application(evidence)} {text}{affected}", fix=fix)
 
@@ -232,3 +233,11 @@ def _detect_errors(evidence: ExposedEvidence) -> Detections:
     elif evidence.succeeded and 0 < len(failed) < len(evidence.direct):
         status = max(each["status"] for each in failed.values())
         yield _create_detection(evidence, f"returned HTTP status {status}" if status else "sent no valid response")
+    elif (
+        evidence.succeeded
+        and len(evidence.receivers) > 1
+        and (statuses := {each["status"] for each in failed.values()} - {0})
+    ):
+        path = evidence.path  # another datacenter has answered the trace's request
+        text = f"{path.host or path.exposure.service} in {path.server.datacenter} returned HTTP status {max(statuses)}"
+        yield Detection(text, fix=READ_HOST_LOG if path.host else "")

@@ -30,14 +30,15 @@ def _detect_slow_phase(evidence: ExposedEvidence) -> Detections:
     answer = evidence.repeated or evidence.answer
     if not answer or not evidence.succeeded:
         return
-    slow = {at: each["seconds"] for at, each in evidence.direct.items() if each["status"] and each["seconds"] > SLOW_S}
+    slow = evidence.slow_directly
     if slow:
         text = f"the application took {max(slow.values()):.1f} s to answer the proxy in {evidence.path.server}"
         fix = "find the slow step in the application's log on its host" if evidence.path.host else ""
         yield Detection(text + evidence.describe_affected(slow, evidence.direct), fix=fix)
     if not evidence.is_slow:
         return
-    total = f"the request took {answer['seconds']:.1f} s"
+    unit = "test connection" if evidence.path.port.protocol == "tcp" else "request"
+    total = f"the {unit} took {answer['seconds']:.1f} s"
     if answer.get("lookup_s", 0) > SLOW_S / 2:
         fix = "repair the cluster's DNS: {kubectl_all} -n kube-system describe pods -l k8s-app=kube-dns"
         yield Detection(f"{total}, of which the DNS lookup took {answer['lookup_s']:.1f} s", hop="lookup", fix=fix)
@@ -46,7 +47,7 @@ def _detect_slow_phase(evidence: ExposedEvidence) -> Detections:
         yield Detection(
             text, hop="source sidecar", fix="find out why the network between the cluster's nodes loses packets"
         )
-    elif not evidence.direct:
+    elif all(each["error"] for each in evidence.direct.values()):
         yield Detection(f"{total}, although a round trip between the proxies takes {evidence.rtt_s:.2f} s")
     elif not slow:
         text = f"{total}, but the application answers the proxy in {evidence.path.server} quickly"

@@ -11,11 +11,12 @@ from typing import Any
 from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.expose.pod.names import READY, UNREACHABLE
+from meshkit.expose.pod.view import Json
 from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Exposure
-from meshkit.trace.evidence import DataSource
+from meshkit.trace.evidence import SERVER_ERROR, DataSource
 from meshkit.trace.exposed import egress, summary
 from meshkit.trace.exposed.causes.degradation import SLOW
 from meshkit.trace.exposed.causes.proxies import NO_RESPONSE
@@ -33,7 +34,7 @@ from meshkit.trace.result import Diagnosis
 
 STEP_S = 40.0
 CONCURRENT_CALLS = 8
-NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route"})
+NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
 Paths = Sequence[ExposedEvidence]
 
 
@@ -139,22 +140,32 @@ def _read_pods(context: Context, found: Paths) -> Paths:
 
 
 def _repeat_slow_requests(context: Context, found: Paths, request: Request) -> Paths:
-    calls = {each.path.key: partial(requests.measure_import, context, each, request) for each in found if each.is_slow}
+    calls = {
+        each.path.key: partial(requests.measure_import, context, each, request)
+        for each in found
+        if each.is_slow or requests.may_hide_delay(each)
+    }
     return _add(
         found,
         "phases of the slow request",
         calls,
         get_key=lambda path: path.key,
-        store=lambda each, answer: each if answer["error"] != each.error else replace(each, repeated=answer),
+        store=_store_repetition,
     )
+
+
+def _store_repetition(evidence: ExposedEvidence, answer: Json) -> ExposedEvidence:
+    """Keep the first answer if the second request fails, because a quick failure doesn't make a path healthy."""
+    is_comparable = answer["error"] == evidence.error and answer["status"] < SERVER_ERROR
+    return replace(evidence, repeated=answer) if is_comparable else evidence
 
 
 def _call_pods(context: Context, found: Paths, request: Request) -> Paths:
     """Send the request to each pod, to find the pods that fail and to time the application alone."""
     calls = {
-        each.path: partial(requests.send, context, each.destination, request.format(each.path), addresses)
+        each.path: partial(requests.call_pods, context, each, request)
         for each in found
-        if (addresses := each.application.addresses) and _can_call_pods(each) and (each.is_slow or _has_choice(each))
+        if each.application.addresses and _can_call_pods(each) and _needs_direct_calls(each)
     }
     return _add(
         found,
@@ -166,11 +177,18 @@ def _call_pods(context: Context, found: Paths, request: Request) -> Paths:
 
 
 def _can_call_pods(evidence: ExposedEvidence) -> bool:
-    """Return whether the pods accept HTTP/1.1, and direct requests bypass no drain, intention or check of a JWT."""
+    """Return whether direct requests bypass no drain, intention or check of a JWT."""
     path = evidence.path
     is_admitted = evidence.answer and not (path.exposure.jwt and evidence.error) and evidence.states == {READY}
     is_used = path.server.datacenter in evidence.receivers
-    return bool(path.port.protocol == "http" and evidence.destination.ready and is_admitted and is_used)
+    return bool(evidence.destination.ready and is_admitted and is_used)
+
+
+def _needs_direct_calls(evidence: ExposedEvidence) -> bool:
+    """Return whether direct calls can show more. Pods with HTTP/2 or gRPC don't accept the program's HTTP/1.1."""
+    if evidence.path.port.protocol == "http":
+        return evidence.is_slow or _has_choice(evidence) or len(evidence.receivers) > 1
+    return evidence.path.port.protocol == "tcp" and evidence.is_slow
 
 
 def _has_choice(evidence: ExposedEvidence) -> bool:
@@ -215,7 +233,9 @@ def _has_application_answered(evidence: ExposedEvidence) -> bool:
     if not evidence.answer or (evidence.error and not evidence.refusal):
         return False
     if _has_choice(evidence) and not evidence.refusal:
-        return bool(evidence.direct) and all("connect_s" in each for each in evidence.direct.values())
+        return bool(evidence.direct) and all(
+            "connect_s" in each and "refusal" not in each for each in evidence.direct.values()
+        )
     return evidence.receivers == [evidence.path.server.datacenter]
 
 

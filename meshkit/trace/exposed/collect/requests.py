@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from functools import partial
 
 from meshkit.expose import proxy_status
 from meshkit.expose.pod.names import PROXY
-from meshkit.expose.pod.trial_requests import GRPC
+from meshkit.expose.pod.trial_requests import GRPC, LISTEN_S
 from meshkit.expose.pod.view import Json
 from meshkit.federation.context import Context
 from meshkit.pods.program import Program
 from meshkit.protocols.headers import override
 from meshkit.runtime.repeats import repeated
 from meshkit.trace.exposed.collect import namespaces
-from meshkit.trace.exposed.evidence import ExposedEvidence, ExposedPath, Proxies
+from meshkit.trace.exposed.evidence import ROUND_TRIPS, SLOW_S, ExposedEvidence, ExposedPath, Proxies, has_failed
 from meshkit.trace.headers import Headers
 from meshkit.trace.plain.arguments import DEFAULT_PORTS, encode_path
 
@@ -52,16 +53,45 @@ def call_import(context: Context, evidence: ExposedEvidence, request: Request) -
     path = evidence.path
     if request.headers and path.port.protocol != "tcp":
         return measure_import(context, evidence, request)
-    return proxy_status.send_request(context, path.caller, path.key, request.path)
+    began = context.clock.monotonic()
+    answer = proxy_status.send_request(context, path.caller, path.key, request.path)
+    return answer | {"call_s": context.clock.monotonic() - began}
+
+
+def may_hide_delay(evidence: ExposedEvidence) -> bool:
+    """Return whether a TCP test took long although it reports a short time.
+
+    Without a greeting, the agent times only a tunnel, which has a status, and needs neither DNS nor the Service.
+    """
+    answer = evidence.answer
+    if not answer or not evidence.succeeded or evidence.is_elsewhere or evidence.path.port.protocol != "tcp":
+        return False
+    return bool(answer["status"] and answer["call_s"] > SLOW_S + LISTEN_S + ROUND_TRIPS * answer["seconds"])
 
 
 def measure_import(context: Context, evidence: ExposedEvidence, request: Request) -> Json:
     """Call the imported Service, and return the times of the lookup and the connection too."""
     path = evidence.path
-    return send(context, evidence.source, request.format(path), [path.address])[path.address]
+    answer = send(context, evidence.source, path, request, [path.address])[path.address]
+    if path.port.protocol == "tcp" and evidence.is_slow and answer["seconds"] <= SLOW_S:
+        # The proxy accepts a connection at once, so only the agent's tunnel times the path to a silent server.
+        return answer | call_import(context, evidence, request)
+    return answer
+
+
+def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> dict[str, Json]:
+    """Call each address of the application from the destination's proxy. A delay counts only if it occurs twice."""
+    call = partial(send, context, evidence.destination, evidence.path, request)
+    answers = call(evidence.application.addresses)
+    slow = [at for at, each in answers.items() if each["seconds"] > SLOW_S and not has_failed(each)]
+    return answers | call(slow) if slow and not evidence.is_slow else answers
 
 
 @repeated
-def send(context: Context, side: Proxies, request: str, addresses: Collection[str]) -> dict[str, Json]:
-    """Send a request from a ready proxy to each ``HOST:PORT``. Return the answers by address."""
-    return namespaces.run_program(context, side, PROGRAM, addresses, request=request)
+def send(
+    context: Context, side: Proxies, path: ExposedPath, request: Request, addresses: Collection[str]
+) -> dict[str, Json]:
+    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address."""
+    if path.port.protocol == "tcp":
+        return namespaces.run_program(context, side, namespaces.PROGRAM, addresses)
+    return namespaces.run_program(context, side, PROGRAM, addresses, request=request.format(path))

@@ -95,7 +95,7 @@ def _create_port_fix(subject: Subject, port: int, others: list[int]) -> str:
     path = evidence.path
     if path.exposure.member or set(evidence.connections.values()) != {REFUSED}:
         return f"let the application listen on port {port}"
-    if len(others) > 1:
+    if len(others) > 1 or len(get_value(evidence.service, "spec.ports") or ()) > 1:  # such as a port for metrics
         return f"set targetPort in Service {path.exposure.service} to the application's port"
     patch = json.dumps({"spec": {"ports": [{"port": path.port.port, "targetPort": others[0]}]}})
     command = f"{kubectl(subject.kube.context, path.server.namespace)} patch service {path.exposure.service}"

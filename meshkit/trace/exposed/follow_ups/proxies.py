@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
-from meshkit.expose.pod.names import MESH_PORT, UNREACHABLE
+from meshkit.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
 from meshkit.expose.proxy_config import get_import_name
 from meshkit.expose.proxy_objects import POD_LABELS
 from meshkit.kubernetes import get_name, get_value
@@ -34,9 +34,12 @@ def explain_import(subject: Subject) -> Conclusion | None:
     service = f"{cluster_ip}:{path.port.port}"
     direct = [f"{pod.address}:{port}" for pod in side.pods if pod.ready]
     results = namespaces.connect(subject.context, side, [service, *direct])
-    if failed := [each for each in direct if results[each] != CONNECTED]:
+    opened = {at for at, result in results.items() if result == CONNECTED or result.startswith(REFUSAL)}
+    if failed := [each for each in direct if each not in opened]:
         return Conclusion(f"connections to the proxy at {failed[0]} fail too", network.create_plugin_fix(subject.kube))
-    if results[service] == CONNECTED:
+    if service in opened and (subject.evidence.succeeded or subject.evidence.entrance == CONNECTED):
+        return Conclusion("the name and the Service's address worked during this trace")
+    if service in opened:
         text = "connections to the Service's address succeed, so DNS fails"
         found = network.explain_dns(subject.kube) or Conclusion("")
         fix = "repair the cluster's DNS"

@@ -13,7 +13,7 @@ from meshkit.trace.cause import Finding
 from meshkit.trace.exposed.diagnosis import diagnose_ports
 from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.exposed.findings import find_causes
-from meshkit.trace.exposed.follow_ups import application, proxies
+from meshkit.trace.exposed.follow_ups import application, limits, proxies
 from meshkit.trace.exposed.follow_ups.subject import Subject
 from meshkit.trace.follow_ups import logs, network, pods
 from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up
@@ -51,6 +51,7 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "jwt_keys_missing": (partial(proxies.quote_task, "jwt", "correct this error, or pass the keys with --jwt-keys"),),
     "proxies_certificate_expired": (partial(proxies.quote_task, "consul", ""), proxies.explain_consul),
     "proxies_config_rejected": (partial(_quote_log, pattern="rejected"),),
+    "proxies_connection_closed": (limits.explain_proxies, limits.explain_gateways),
     "proxies_consul_failed": (proxies.explain_consul,),
     "proxies_envoy_silent": (_explain_delay,),
     "proxies_no_response": (proxies.compare_callers, proxies.explain_departure, proxies.explain_arrival),

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.hops import Hop
 from meshkit.trace.mesh import measurement_keys
+from meshkit.trace.mesh.causes.gateways import list_gateways
 from meshkit.trace.mesh.causes.service import SLOW_S
 from meshkit.trace.mesh.evidence import Evidence
 from meshkit.trace.mesh.timeouts import format_seconds
@@ -23,7 +24,8 @@ def _list_delays(evidence: Evidence) -> Iterator[tuple[Hop, float]]:
         "destination gateway": (measurement_keys.AT_OWN_GATEWAY, measurement_keys.AT_SIDECAR),
         "source gateway": (measurement_keys.END_TO_END, measurement_keys.AT_REMOTE_GATEWAY),
     }
-    for hop, (through, without) in gateways.items():
+    for _, hop in list_gateways(evidence):
+        through, without = gateways[hop]
         if through in times and without in times:
             yield hop, times[through] - times[without]
 

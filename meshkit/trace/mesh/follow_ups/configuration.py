@@ -10,7 +10,7 @@ from typing import Any
 from meshkit.consul.config_entries import INTENTIONS
 from meshkit.trace.follow_ups.conclusion import Conclusion
 from meshkit.trace.mesh import components, settings
-from meshkit.trace.mesh.evidence import PathEnd
+from meshkit.trace.mesh.evidence import PathEnd, Rule
 from meshkit.trace.mesh.follow_ups.subject import Subject
 
 CUSTOM_FIELDS = frozenset({"EnvoyExtensions", "RateLimits", "JWT", "TLS"})
@@ -101,8 +101,12 @@ def list_permissions(subject: Subject) -> Conclusion | None:
     view = subject.evidence.destination.consul
     if not view or not view.rule:
         return None
-    entry = view.entries.get(INTENTIONS, {}).get(view.rule.destination, {})
-    sources = [each for each in entry.get("Sources") or () if each["Name"] == view.rule.source]
+    return describe_permissions(view.entries.get(INTENTIONS, {}).get(view.rule.destination, {}), view.rule)
+
+
+def describe_permissions(entry: Mapping[str, Any], rule: Rule) -> Conclusion | None:
+    """Return the HTTP permissions that a service-intentions entry has for the rule's source."""
+    sources = [each for each in entry.get("Sources") or () if each["Name"] == rule.source]
     rules = [_describe_permission(each) for source in sources for each in source.get("Permissions") or ()]
     rules = [*(["require a JWT"] if entry.get("JWT") else []), *rules]
     if not rules:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE, SERVER_SELECTOR
+from meshkit.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE
 from meshkit.fleet.pod_problems import read_events
 from meshkit.kubernetes import get_name, get_value
 from meshkit.probes.reasons import MTU_BLACK_HOLE
@@ -14,7 +14,7 @@ from meshkit.trace.mesh import components, measurement_keys
 from meshkit.trace.mesh.causes.network import MAX_RTT_S
 from meshkit.trace.mesh.collect.clusters import find_pod
 from meshkit.trace.mesh.follow_ups.subject import Subject
-from meshkit.trace.plain.policies import Flow, Party, find_port
+from meshkit.trace.plain.policies import Flow, Party
 from meshkit.trace.pod_traits import describe_shared
 
 RESTORE_SERVICE = "restore the Service: meshkit federate"
@@ -45,25 +45,6 @@ def explain_dropped(subject: Subject) -> Conclusion | None:
         clients = list_manifests(side.gateway_pods if evidence.route.crosses else [evidence.source.pod])
         return network.explain_policies(kube, clients, subject.pods, entry.port, otherwise)
     return network.explain_policies(kube, list_manifests([side.pod]), subject.pods, GATEWAY_CONTAINER_PORT, otherwise)
-
-
-def explain_xds(subject: Subject) -> Conclusion | None:
-    """Return whether an Envoy is connected to Consul, and whether its token or a NetworkPolicy prevents that."""
-    if subject.proxy is None or subject.proxy.connected is None:
-        return None
-    token = next((each for each in subject.evidence.tokens if each.holder == subject.finding.hop), None)
-    if token and token.unmet:
-        return Conclusion("the Envoy's token lacks a right", "follow the fix of token_lacks_right")
-    if subject.proxy.connected:
-        return Conclusion(
-            "the Envoy is connected to Consul" + (" with a valid token" if token and token.accessor else "")
-        )
-    if token and not token.accessor:
-        return Conclusion("Consul doesn't have the Envoy's token", "give the Envoy a new token, and restart its pod")
-    servers = pods.list_pods(subject.kube, subject.side.namespace, SERVER_SELECTOR)
-    ports = (find_port(pod, name) for pod in servers for name in ("grpc-tls", "grpc"))
-    port = next(filter(None, ports), None)
-    return network.explain_policies(subject.kube, subject.pods, servers, port) if port else None
 
 
 def explain_public_service(subject: Subject) -> Conclusion | None:
@@ -132,8 +113,8 @@ def compare_gateways(subject: Subject) -> Conclusion | None:
 def _compare(subject: Subject, failing: list[Manifest], working: list[Manifest]) -> Conclusion | None:
     if not failing:
         return None
-    delete = pods.create_command(subject.kube, failing[0], "delete")
-    reason = pods.explain_unready(subject.kube, failing) or Conclusion("", f"replace the pod: {delete}")
+    fix = pods.create_replacement_fix(subject.kube, failing[0])
+    reason = pods.explain_unready(subject.kube, failing) or Conclusion("", fix)
     parts = (f"this affects pod {', '.join(map(get_name, failing))}", describe_shared(failing, working), reason.text)
     return Conclusion("; ".join(filter(None, parts)), reason.fix)
 

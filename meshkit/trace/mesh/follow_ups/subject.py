@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 
 from meshkit.backends.base.kube import Kube, Manifest
 from meshkit.consul.envoy_proxy import Proxy
+from meshkit.consul.names import SERVER_SELECTOR
 from meshkit.federation.context import Context
 from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import list_manifests
+from meshkit.trace.follow_ups.pods import list_pods
+from meshkit.trace.hops import Hop
 from meshkit.trace.mesh.causes.nodes import GATEWAY_HOPS
 from meshkit.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.trace.mesh.findings import is_at_source
@@ -21,6 +25,16 @@ class Subject:
     context: Context
     evidence: Evidence
     finding: Finding
+    others: Sequence[Finding] = ()
+    """The trace's other findings, with its cause first."""
+
+    def move(self, side: PathEnd, hop: Hop) -> Subject:
+        """Return a subject that examines another place on the path."""
+        return replace(self, finding=replace(self.finding, datacenter=side.datacenter, hop=hop))
+
+    def list_servers(self) -> list[Manifest]:
+        """Read the pods of the Consul servers at the finding's end of the path."""
+        return list_pods(self.kube, self.side.namespace, SERVER_SELECTOR)
 
     @property
     def side(self) -> PathEnd:

@@ -10,6 +10,7 @@ from meshkit.trace.evidence import list_manifests
 from meshkit.trace.follow_ups import logs, pods
 from meshkit.trace.follow_ups.conclusion import Conclusion
 from meshkit.trace.hops import CONTROL_PLANE
+from meshkit.trace.mesh.causes.nodes import GATEWAY_HOPS
 from meshkit.trace.mesh.collect.clusters import find_pod
 from meshkit.trace.mesh.follow_ups.subject import Subject
 
@@ -49,8 +50,7 @@ def quote_envoy(subject: Subject) -> Conclusion | None:
 
 def quote_servers(pattern: str, subject: Subject) -> Conclusion | None:
     """Return the latest error of the Consul servers that matches a pattern."""
-    servers = pods.list_pods(subject.kube, subject.side.namespace, SERVER_SELECTOR)
-    return logs.quote_problem(subject.kube, servers, pattern)
+    return logs.quote_problem(subject.kube, subject.list_servers(), pattern)
 
 
 def advise_profiling(subject: Subject) -> Conclusion | None:
@@ -61,20 +61,23 @@ def advise_profiling(subject: Subject) -> Conclusion | None:
     return Conclusion("", f"find the slow step within the service. Start with its log: {command}")
 
 
-def advise_restart(subject: Subject) -> Conclusion | None:
-    """Return the command that replaces the Envoy's pod."""
-    if len(subject.pods) > 1:
-        command = f"{kubectl(subject.side.context, subject.side.namespace)} rollout restart deployment {GATEWAY}"
-    elif subject.pods:
-        command = pods.create_command(subject.kube, subject.pods[0], "delete")
-    else:
-        return None
-    return Conclusion("", f"restart the Envoy: {command}")
+def create_restart_fix(subject: Subject) -> str:
+    """Return the fix that replaces the Envoy's pod, or an empty string if the pod is unknown."""
+    if subject.finding.hop in GATEWAY_HOPS:
+        command = kubectl(subject.side.context, subject.side.namespace)
+        return f"restart the gateway: {command} rollout restart deployment {GATEWAY}"
+    return pods.create_replacement_fix(subject.kube, subject.pods[0]) if subject.pods else ""
+
+
+def advise_restart(subject: Subject) -> Conclusion:
+    """Return the fix for an Envoy that hangs."""
+    return Conclusion("", create_restart_fix(subject))
 
 
 def advise_resync(subject: Subject) -> Conclusion | None:
-    """Advise a restart only if the Envoy is connected to Consul. Otherwise, a new Envoy would get no configuration."""
-    return advise_restart(subject) if subject.proxy and subject.proxy.connected else None
+    """Advise a restart only if a new Envoy would get a configuration and a certificate from Consul."""
+    has_leader = subject.side.consul and subject.side.consul.leader
+    return advise_restart(subject) if has_leader and subject.proxy and subject.proxy.connected else None
 
 
 def name_node(subject: Subject) -> Conclusion | None:
