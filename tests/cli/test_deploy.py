@@ -234,9 +234,7 @@ def test_python_deploys_and_deletes_without_leftovers(fleet):
     assert [(each.cluster, each.healthy) for each in api.releases()] == [("aks", True)]
     assert [each.action for each in api.release_history()] == ["deploy", "deploy", "delete"]
     api.delete_release("backend")
-    assert [
-        each for cluster in fleet.world.clusters.values() for each in cluster.everything() if " shop/" in each
-    ] == []
+    assert [each for cluster in fleet.world.clusters.values() for each in cluster.list_lasting("shop")] == []
 
 
 @pytest.mark.parametrize(

@@ -161,7 +161,7 @@ def test_releases_in_two_namespaces_expose_same_name(fleet):
     fleet.run("deploy status")
     fleet.run("deploy delete backend -n web --yes")
     assert (read_exposures(fleet), fleet.read_tags()) == (production, "1 1 1")
-    assert [each for each in fleet.world.clusters["eks"].everything() if " web/" in each] == []
+    assert fleet.world.clusters["eks"].list_lasting("web") == []
 
 
 def test_second_release_keeps_its_exposure_when_first_is_deleted(fleet):

@@ -139,9 +139,7 @@ def test_cluster_without_release_stays_caller_and_can_return(fleet):
     fleet.deploy("1")
     fleet.run("deploy delete backend --yes")
     assert read_exposures(fleet) == ()
-    assert [
-        each for cluster in fleet.world.clusters.values() for each in cluster.everything() if " shop/" in each
-    ] == []
+    assert [each for cluster in fleet.world.clusters.values() for each in cluster.list_lasting("shop")] == []
 
 
 def test_ports_can_be_added_and_removed(fleet):

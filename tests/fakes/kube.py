@@ -137,6 +137,10 @@ class FakeCluster:
         """Return all objects as ``kind namespace/name``, sorted."""
         return sorted(f"{kind} {namespace}/{name}" for kind, namespace, name in self._objects)
 
+    def list_lasting(self, namespace: str) -> list[str]:
+        """Return the objects in a namespace except for events, which Kubernetes deletes after an hour."""
+        return [each for each in self.everything() if f" {namespace}/" in each and not each.startswith("Event ")]
+
     def terminate(self, namespace: str) -> None:
         """Start to delete a namespace that a finalizer keeps."""
         with self.lock:
