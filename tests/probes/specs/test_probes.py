@@ -180,8 +180,8 @@ WRONG = {
         TCP + "    every: .nan\n",
         "4: the value has an unknown type",
     ),
-    "an interval too short": (TCP + "    every: 99ms\n", '5m or 1h, not "99ms"'),
-    "an interval too long": (TCP + "    every: 25h\n", '5m or 1h, not "25h"'),
+    "an interval too short": (TCP + "    every: 99ms\n", '100ms to 24h, not "99ms"'),
+    "an interval too long": (TCP + "    every: 25h\n", '100ms to 24h, not "25h"'),
     "an interval that cron can't keep": (TCP + "    every: 7m\n", "4: probes.0.every: intervals from 5m use a CronJob"),
     "an interval of an hour and a half": (
         TCP + "    every: 90m\n",
