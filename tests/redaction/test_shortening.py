@@ -38,6 +38,7 @@ OTHER_CUTS = {
     ("pods/inside/client.py", "' '.join(text.split())"): "it has removed the request's only secret",
     ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",
     ("report/deployments.py", "started"): "a time",
+    ("trace/plain/corefile.py", "text[start:brace.start()]"): "it parses the line with a block's zones",
     ("yaml/loader.py", "text"): "it detects the encoding",
 }
 

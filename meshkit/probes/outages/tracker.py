@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from meshkit.probes.outages.detector import MAX_SILENCE_S, Detector, Observation, Rule
+from meshkit.probes.outages.detector import CALM_S, MAX_SILENCE_S, Detector, Observation, Rule
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import Tolerance
 from meshkit.probes.probe import Probe
@@ -67,6 +67,7 @@ class SeriesTracker:
         self._overtakers = sum(int(probe.timeout_s / probe.interval_s) for probe in probes) + len(probes) - 1
         self._measured_at = 0.0
         self._waiting: list[Observation] = []
+        self._undecided: list[Observation] = []
         self.unusable: Observation | None = None
 
     def resume(self, episode: Episode) -> None:
@@ -98,6 +99,7 @@ class SeriesTracker:
 
     def _close(self) -> None:
         self._waiting.clear()
+        self._undecided.clear()
         for detector in (self.down, self._loss, self._slow):
             detector.close()
 
@@ -105,15 +107,26 @@ class SeriesTracker:
         has_failed = self._tolerance.is_failure(probe.reason)
         was_down = self.down.is_active
         self.down.add(probe, is_bad=has_failed)
-        is_explained = (was_down or self.down.is_active) and not self._is_lossy()
-        if is_explained and not self._loss.is_active:
-            self._loss.streak = None
-        is_lost = (has_failed or probe.is_resent) and not is_explained
-        self._loss.add(probe, is_bad=is_lost and not self._tolerance.allows_loss)
+        self._add_loss(probe, has_failed=has_failed, is_down=was_down or self.down.is_active)
         if probe.reason == OK and not probe.is_resent:
             self._add_latency(probe)
         elif self.down.is_active:
             self._slow.add(probe, is_bad=False)
+
+    def _add_loss(self, probe: Observation, *, has_failed: bool, is_down: bool) -> None:
+        """Count a probe for loss. After a calm time, failures wait until it is clear that they begin no other fault."""
+        lost = self._loss.streak
+        if has_failed and lost and probe.began - lost.last > CALM_S and self._is_lossy():
+            self._undecided.append(probe)
+            return
+        for each in self._undecided:
+            self._loss.add(each, is_bad=not has_failed and not self._tolerance.allows_loss)
+        self._undecided.clear()
+        is_explained = is_down and not self._is_lossy()
+        if is_explained and not self._loss.is_active:
+            self._loss.streak = None
+        is_lost = (has_failed or probe.is_resent) and not is_explained
+        self._loss.add(probe, is_bad=is_lost and not self._tolerance.allows_loss)
 
     def _is_lossy(self) -> bool:
         """Return whether packets were lost before the latest failures, which are still few enough to be chance."""

@@ -232,3 +232,15 @@ def test_entries_for_one_host_are_one_outage_although_their_reasons_differ():
     outages = Simulation(probes, *faults).run(200).outages
 
     assert sorted(sorted(name for _, name in each.paths) for each in outages) == [["cart", "home"], ["other"]]
+
+
+@pytest.mark.parametrize("names", [(), (": gateway",)])
+def test_later_failure_does_not_extend_loss(names):
+    run = Simulation(
+        layers("aks", "eks", every_s=5), Fault(100, 200, hits=chance(0.4), **RESENT), Fault(250, 310, names)
+    )
+
+    loss, failure = run.run(450).outages
+
+    assert (loss.kind, failure.kind) == ("loss", "down")
+    assert loss.recovered - START < 206
