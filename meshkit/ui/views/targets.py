@@ -58,5 +58,5 @@ def _describe(seen: Overview, series: Series, last: Measurement) -> tuple[str, s
 def _create_row(seen: Overview, mark: str, text: str, series: Series, last: Measurement) -> tuple[Content, ...]:
     history = (seen.clusters[series.source].targets.value or {}).get(series)
     median = NOTHING if last.failing else format_duration(last.median_s)
-    chart = history.chart if history else NOTHING
+    chart = tag("span", history.chart, class_="spark") if history else NOTHING
     return [sign(mark), " ", series.probe], series.source, series.target, text, median, chart
