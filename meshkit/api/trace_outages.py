@@ -74,12 +74,10 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
         ask = partial(sources.read_page, session, cluster)
         return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
 
-    scheduled, _ = call_all(
-        {each.name: partial(schedules.read_config_map, session, each) for each in clusters}, TIMEOUT_S
-    )
-    found, errors = call_all(
-        {each.name: partial(read, each) for each in clusters if scheduled.get(each.name)}, TIMEOUT_S
-    )
+    lookups = {each.name: partial(schedules.read_config_map, session, each) for each in clusters}
+    config_maps, _ = call_all(lookups, TIMEOUT_S)
+    scheduled = [each for each in clusters if config_maps.get(each.name)]
+    found, errors = call_all({each.name: partial(read, each) for each in scheduled}, TIMEOUT_S)
     unread = tuple((f"recent outages in {name}", error.text) for name, error in errors.items())
     return Records.join(list(found.values())), unread
 

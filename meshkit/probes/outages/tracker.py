@@ -114,7 +114,10 @@ class SeriesTracker:
             self._slow.add(probe, is_bad=False)
 
     def _add_loss(self, probe: Observation, *, has_failed: bool, is_down: bool) -> None:
-        """Count a probe for loss. After a calm time, failures wait until it is clear that they begin no other fault."""
+        """Count a probe for loss.
+
+        Failures long after the last loss can be the start of another fault. They count only if a success follows soon.
+        """
         lost = self._loss.streak
         if has_failed and lost and probe.began - lost.last > CALM_S and self._is_lossy():
             self._undecided.append(probe)
