@@ -7,9 +7,10 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
+from meshkit.errors import ForbiddenError
 from meshkit.federation.context import Context
 from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.concurrent_calls import call_all, call_each
 from meshkit.fleet.session import AnySession
 from meshkit.model.federation import DEFAULT_NAMESPACE
 from meshkit.probes.control import outage_records, schedules, sources
@@ -45,9 +46,10 @@ def add_for_address(session: AnySession, found: Diagnosis, source: str, address:
     """
     services = {(each.name, each.namespace, each.port) for each in found.services}
     contexts = {source, *(each.context for each in found.services)}
-    for namespace in (SCHEDULE_NAMESPACE, DEFAULT_NAMESPACE):
-        records, unread = _read(session, [PlainCluster(each, each, namespace) for each in sorted(contexts)])
-        found = replace(found, unavailable=found.unavailable + unread)
+    namespaces = (SCHEDULE_NAMESPACE, DEFAULT_NAMESPACE)
+    groups = [[PlainCluster(each, each, namespace) for each in sorted(contexts)] for namespace in namespaces]
+    for namespace, (records, unread) in zip(namespaces, call_each(partial(_read, session), groups), strict=True):
+        found = replace(found, unavailable=tuple(dict(found.unavailable + unread).items()))
         names = contexts | {each.series.source for each in records.episodes}
         is_on_path = partial(_is_for_address, address=address, services=services, clusters=names)
         found = _add(found, records, is_on_path, has_mesh=namespace == DEFAULT_NAMESPACE)
@@ -67,7 +69,7 @@ def _is_for_address(
 def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tuple[tuple[str, str], ...]]:
     """Return the records of the clusters with a schedule, and why some of them are missing.
 
-    Many users of traces may not read schedules, so an unreadable schedule counts as none.
+    Many users of traces may not read schedules, so a forbidden schedule counts as none.
     """
 
     def read(cluster: Cluster) -> Records:
@@ -75,9 +77,10 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
         return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
 
     lookups = {each.name: partial(schedules.read_config_map, session, each) for each in clusters}
-    config_maps, _ = call_all(lookups, TIMEOUT_S)
+    config_maps, failed = call_all(lookups, TIMEOUT_S)
     scheduled = [each for each in clusters if config_maps.get(each.name)]
     found, errors = call_all({each.name: partial(read, each) for each in scheduled}, TIMEOUT_S)
+    errors |= {name: error for name, error in failed.items() if not isinstance(error, ForbiddenError)}
     unread = tuple((f"recent outages in {name}", error.text) for name, error in errors.items())
     return Records.join(list(found.values())), unread
 

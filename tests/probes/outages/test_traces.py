@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.api import trace_outages
-from meshkit.errors import UnreachableError
+from meshkit.errors import ForbiddenError, UnreachableError
 from meshkit.probes.control import schedules, sources
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 from meshkit.trace.result import Diagnosis
@@ -39,3 +39,13 @@ def test_silent_agent_is_named(monkeypatch):
     found = trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
 
     assert found.unavailable == (("recent outages in aks", "no response"),)
+
+
+@pytest.mark.parametrize(("error", "count"), [(UnreachableError, 1), (ForbiddenError, 0)])
+def test_unread_schedule_is_named_unless_forbidden(monkeypatch, error, count):
+    def fail(*_):
+        raise error("failed")
+
+    monkeypatch.setattr(schedules, "read_config_map", fail)
+
+    assert len(trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count
