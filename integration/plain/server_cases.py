@@ -175,6 +175,9 @@ ALLOW_LIST = {
     "plain": "allow 192.0.2.0/24; deny all;",
     "annotations": {f"{NGINX}/whitelist-source-range": "192.0.2.0/24"},
 }
+DENY_LIST = {"plain": "deny 0.0.0.0/0;", "annotations": {f"{NGINX}/denylist-source-range": "0.0.0.0/0"}}
+REWRITE = {"plain": "rewrite ^ /old break;", "annotations": {f"{NGINX}/rewrite-target": "/old"}}
+ONLY_ROOT = "location = / { return 200 ok; } location / { return 404; }"
 TRUST = "host all app all trust"
 CASES = {
     "MariaDB": Case(mariadb, "healthy", text="asks for a login"),
@@ -226,6 +229,10 @@ CASES = {
         lambda w: nginx(w, plain=REDIRECT, is_denied=True), "broken", "ingress_policy_denies", "timed out", "proxy"
     ),
     "nginx has allow list": Case(lambda w: nginx(w, **ALLOW_LIST), "broken", "route_refuses", "whitelist", "proxy"),
+    "nginx has deny list": Case(lambda w: nginx(w, **DENY_LIST), "broken", "route_refuses", "that range", "proxy"),
+    "nginx rewrites path": Case(
+        lambda w: nginx(w, ONLY_ROOT, **REWRITE), "broken", "route_refuses", "rewrite-target-", "proxy"
+    ),
     "nginx sends HTTP/1.1 to gRPC": Case(nginx_to_grpc, "broken", "route_protocol_wrong", "=GRPC", "connection"),
     "nginx has small buffer": Case(
         lambda w: nginx(w, LARGE_COOKIE), "broken", "route_headers_too_large", "too big header", "proxy"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from plain import proxies
 from plain import real_servers as real
 from plain.faults import url
 from plain.world import HERE, SPACE, container
@@ -32,3 +33,20 @@ def test_replies_that_bypass_nat_are_fault_of_bridge(w):
     w.undo.callback(w.on_node, HERE, "sysctl", "-w", f"{setting}=1")
     w.on_node(HERE, "sysctl", "-w", f"{setting}=0")
     w.expect("broken service_not_forwarded", f"http://{address}", text=setting)
+
+
+@pytest.mark.parametrize(("status", "outcome"), [("404", "broken dns_name_shadowed"), ("200", "healthy")])
+def test_answer_of_shadowing_address_names_own_address(w, status, outcome):
+    name = w.service(port=8080)
+    w.client(hostAliases=[{"ip": w.address(w.server(default=status)), "hostnames": [name]}])
+    w.expect(outcome, f"http://{name}:8080", text=f"DNS has {w.get('Service', name)['spec']['clusterIP']}")
+
+
+def test_fix_of_authorization_policy_adds_rule_for_source(w):
+    w.define("security.istio.io", "v1beta1", "AuthorizationPolicy", "authorizationpolicies")
+    spec = {"selector": {"matchLabels": {"app": "server"}}, "rules": [{"from": [{"source": {"namespaces": ["x"]}}]}]}
+    w.create("security.istio.io/v1beta1", "AuthorizationPolicy", spec=spec)
+    proxies.use_sidecar(w)
+    target = f"{url(w)}/0403"
+    w.paste(w.expect("broken mesh_policy_denies", target, text="no rule of")["cause"]["fix"])
+    w.expect("broken mesh_policy_denies", target, text="allow the request")  # the server only imitates the denial

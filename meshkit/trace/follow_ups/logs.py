@@ -10,10 +10,9 @@ from meshkit.errors import ForbiddenError
 from meshkit.kubernetes import get_containers, get_name
 from meshkit.redaction.messages import redact, shorten
 from meshkit.trace.follow_ups.conclusion import Conclusion
-from meshkit.trace.plain.collect.pod_files import HIDDEN
+from meshkit.trace.log_lines import HIDDEN, PROBLEM
 from meshkit.trace.pod_history import Restart
 
-PROBLEM = re.compile(r"(?i)(error|exception|\bwarn(ing)?|\bfatal|\bpanic|\bcrit(ical)?|\bemerg)\b")
 RECENT_MINUTES = 2
 MAX_PODS = 3
 MAX_LENGTH = 300

@@ -85,6 +85,8 @@ def _widen_verdict(e: PlainEvidence, verdict: Verdict) -> Verdict:
 def _describe_limit(e: PlainEvidence) -> str:
     if e.idle_obstacle:
         return "new connections work, but idle connections could not be tested"
+    if e.hidden_address:
+        return f"the server in the pod's hosts file answers at {e.addresses[0]}, but DNS has {e.hidden_address}"
     if e.tested == "application" and all(each.status >= HTTPStatus.MULTIPLE_CHOICES for each in e.attempts):
         return f"the application answers, but only with {e.attempts[0]}"
     return ""

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from meshkit.kubernetes import Manifest
 from meshkit.protocols.headers import Fields
 from meshkit.trace.plain.arguments import Target, TraceOptions, Via
+from meshkit.trace.plain.authorization import Authorization
 from meshkit.trace.plain.circumstances import Forwarding, PathRestart, ReplicaSet, Throttling, Upstream
 from meshkit.trace.plain.measurements import Inside, NameServer, Origin, Variation
 from meshkit.trace.plain.path import Backend, Endpoint, Leg, Route
@@ -50,6 +51,8 @@ class PathRecord:
     dns: Leg = field(default_factory=Leg)
     namesakes: Sequence[str] = ()
     """Services with a name like the host's, or with the port of localhost, as CONTEXT/NAMESPACE/NAME."""
+    hidden_address: str = ""
+    """The name's own address in DNS, if the requests went to another one and got answers."""
     is_cluster_name: bool = False
     parent: Backend | None = None
     """The Service in an unresolved name of the form POD.SERVICE."""
@@ -60,6 +63,9 @@ class PathRecord:
     services: Sequence[PathService] = ()
     own_range: str = ""
     node_addresses: Sequence[str] = ()
+    middlewares: Sequence[Manifest] = ()
+    """Traefik's Middlewares on a route that refuses the request."""
+    authorization: Authorization | None = None
     strict_mtls: str = ""
     registry_only: str = ""
     departed: Sequence[str] = ()

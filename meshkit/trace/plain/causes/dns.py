@@ -214,7 +214,14 @@ def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
         fix = "correct hostAliases in the pod's template" if e.lookups[0].from_hosts else "end the name with a dot"
         working = e.variations[Variation.OTHER_ADDRESS][0].address
         problem = "whose certificate is invalid" if e.works else "which fails"
+        if e.hidden_address:
+            problem = f"which responds with {e.attempts[0]}"
         yield Detection(f"{origin} has {e.addresses[0]}, {problem}; DNS has {working}, which works", fix=fix)
+    elif e.hidden_address and not e.lookups[0].from_hosts:
+        text = (
+            f"{e.lookups[0].names[-1]} at {e.addresses[0]} answers, but {e.target.host} itself has {e.hidden_address}"
+        )
+        yield Detection(f"with a search domain, {text}", fix="end the name with a dot", severity="warning")
 
 
 @CAUSES.add(

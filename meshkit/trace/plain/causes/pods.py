@@ -17,6 +17,7 @@ from meshkit.trace.plain.causes.endpoints import (
     list_others,
 )
 from meshkit.trace.plain.causes.history import add_delay, list_abrupt
+from meshkit.trace.plain.causes.mesh_denials import explain_denial
 from meshkit.trace.plain.causes.pod_states import describe_state, find_server
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Endpoint
@@ -174,7 +175,7 @@ def _detect_istio_mtls_required(e: PlainEvidence) -> Detections:
 )
 def _detect_mesh_policy_denies(e: PlainEvidence) -> Detections:
     if e.failure and e.failure.marker == MESH_DENIED and not e.lacks_sidecar:
-        yield Detection(e.describe_failures())
+        yield explain_denial(e)
 
 
 @CAUSES.add(

@@ -5,21 +5,20 @@ from __future__ import annotations
 import re
 from http import HTTPStatus
 
-from meshkit.kubernetes import Manifest, get_name, kubectl
+from meshkit.kubernetes import get_name, kubectl
 from meshkit.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.trace.plain.arguments import DEFAULT_PORTS, is_in_range, is_private
+from meshkit.trace.plain.arguments import DEFAULT_PORTS
 from meshkit.trace.plain.causes import repairs
+from meshkit.trace.plain.causes.route_guards import NGINX, find_exclusion, find_guards, get_annotations
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Backend, Route
 
 CAUSES = Causes[PlainEvidence]("load balancer")
-NGINX = "nginx.ingress.kubernetes.io"
 NGINX_PROTOCOL = f"{NGINX}/backend-protocol"
 TRAEFIK_PROTOCOL = "traefik.ingress.kubernetes.io/service.serversscheme"
 NGINX_BUFFER_BYTES = 4096
 """The default of proxy_buffer_size, which must hold the head of a response."""
 
-ALLOW_LISTS = (f"{NGINX}/whitelist-source-range", f"{NGINX}/allowlist-source-range")
 GUARDS = re.compile(r"(white|allow|deny|black)-?list|middlewares|auth-|snippet|modsecurity|waf|rewrite|use-regex")
 """Parts of the annotations that can refuse or change a request."""
 
@@ -35,10 +34,6 @@ HTTP2 = ("grpc", "h2c")
 SECURE = ("https", "grpcs", "h2")
 
 
-def _get_annotations(manifest: Manifest) -> dict[str, str]:
-    return manifest["metadata"].get("annotations") or {}
-
-
 def _is_nginx(route: Route) -> bool:
     """Return whether the controller takes ingress-nginx's annotations, which F5's controller doesn't."""
     return "nginx" in route.controller and "nginx.org" not in route.controller
@@ -51,11 +46,11 @@ def _describe(route: Route) -> dict[str, str]:
 
 def _find_configured(route: Route, backend: Backend) -> set[str]:
     """Return the schemes that the controller can use for the pods."""
-    own = _get_annotations(route.manifest)
+    own = get_annotations(route.manifest)
     port = backend.service_port
     named = next((value for key, value in own.items() if key.endswith("/backend-protocol")), "")
     if not _is_nginx(route):
-        named = named or _get_annotations(backend.service).get(TRAEFIK_PROTOCOL, "")
+        named = named or get_annotations(backend.service).get(TRAEFIK_PROTOCOL, "")
         if port["port"] == DEFAULT_PORTS["https"] or port.get("name", "").startswith("https"):
             named = named or "https"
         if "traefik" not in route.controller or route.kind != "Ingress":
@@ -120,7 +115,7 @@ def _detect_route_headers_too_large(e: PlainEvidence) -> Detections:
     answer = e.inside_answer.answer if e.inside_answer else None
     if not route or not answer or not e.failure or e.failure.status != HTTPStatus.BAD_GATEWAY:
         return
-    limit = re.fullmatch(r"(\d{1,6})[kK]", _get_annotations(route.manifest).get(f"{NGINX}/proxy-buffer-size", ""))
+    limit = re.fullmatch(r"(\d{1,6})[kK]", get_annotations(route.manifest).get(f"{NGINX}/proxy-buffer-size", ""))
     if "nginx" in route.controller and answer.head_bytes > (1024 * int(limit[1]) if limit else NGINX_BUFFER_BYTES):
         size = f"{(1 << answer.head_bytes.bit_length()) >> 10}k"
         key = f"{NGINX if _is_nginx(route) else 'nginx.org'}/proxy-buffer-size"
@@ -192,38 +187,13 @@ def _detect_route_refuses(e: PlainEvidence) -> Detections:
         return
     if result.status not in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
         return
-    if result.status == HTTPStatus.FORBIDDEN and (found := _find_exclusion(e, route)):
+    if result.status == HTTPStatus.FORBIDDEN and (found := find_exclusion(e, route)):
         yield found
     elif (inside := e.inside_answer) and inside.answer and inside.answer.ok and inside.answer.status != result.status:
-        guards = "".join(f"; it has {key}" for key in _get_annotations(route.manifest) if GUARDS.search(key))
-        text = f"{route}, and responds with {result}; without it: {inside.answer}{guards}"
-        yield Detection(text, route.context, names=_describe(route), severity="suspected" if e.failure else None)
-
-
-def _find_exclusion(e: PlainEvidence, route: Route) -> Detection | None:
-    """Return a detection if an allow list lacks the address that the controller sees."""
-    annotations = _get_annotations(route.manifest)
-    key = next((each for each in ALLOW_LISTS if each in annotations), "")
-    if not key or not (entry := e.first.backend):
-        return None
-    ranges = annotations[key].split(",")
-    if not e.is_remote:
-        own = e.pod["status"]["podIP"]
-    elif is_private(e.addresses[0]):
-        own = e.pod["status"]["hostIP"]
-    else:
-        own = ""
-    logged = [each for line in e.log_lines for each in re.findall(r"forbidden by rule, client: ([^,]+),", line)]
-    text = f"{route.kind} {get_name(route.manifest)} allows only {annotations[key]} in its annotation {key}"
-    text += f"; the controller sees {logged[-1]}" if logged else ""
-    is_translated = entry.is_external and entry.spec.get("externalTrafficPolicy") != "Local"
-    commands = [repairs.set_service_field(entry, "externalTrafficPolicy", "Local")] if is_translated else []
-    if not own:
-        return Detection(text, route.context, fix=f"add the source's public address to {key}") if logged else None
-    if not any(is_in_range(own, each) for each in ranges):
-        value = f"{annotations[key]},{own}/{128 if ':' in own else 32}"
-        commands.append(repairs.annotate(route.context, route.kind, route.manifest, key, value))
-    if not commands:
-        return None
-    fix = f"let the controller see the source's address {own}, and allow it: {' && '.join(commands)}"
-    return Detection(text, route.context, fix=fix)
+        text = f"{route}, and responds with {result}; without it: {inside.answer}"
+        severity: Severity | None = "suspected" if e.failure else None
+        if guard := next(find_guards(e, route, result.status), None):
+            yield Detection(f"{text}; {guard.text}", route.context, fix=guard.fix, severity=severity)
+        else:
+            text += "".join(f"; it has {key}" for key in get_annotations(route.manifest) if GUARDS.search(key))
+            yield Detection(text, route.context, names=_describe(route), severity=severity)

@@ -7,20 +7,24 @@ from collections.abc import Callable, Iterator, Sequence
 
 from meshkit.fleet.pod_problems import get_container_statuses
 from meshkit.kubernetes import Manifest, get_containers, get_name, get_value, has_condition, is_ready
+from meshkit.trace.log_lines import PROBLEM
 from meshkit.trace.plain.causes.endpoints import find_deaf, find_failing
 from meshkit.trace.plain.causes.pod_states import describe_state, find_server
+from meshkit.trace.plain.causes.route_guards import get_annotations
 from meshkit.trace.plain.collect import history, istio
 from meshkit.trace.plain.collect.dns_path import list_dns_pods
 from meshkit.trace.plain.collect.objects import Objects, get_cluster
 from meshkit.trace.plain.collect.pod_files import quote_lines, read_log
 from meshkit.trace.plain.collect.workloads import get_controller
 from meshkit.trace.plain.evidence import PlainEvidence
+from meshkit.trace.plain.path import Route
 from meshkit.trace.plain.sidecars import MESHES, get_application
 from meshkit.trace.result import Diagnosis
 
 LOG_S = 900.0
 MAX_FACTS = 3
-PROBLEM = re.compile(r"(?i)error|exception|fatal|panic|fail|refused|denied|invalid|timed? ?out|emerg|\bwarn")
+MIDDLEWARES = "middlewares.v1alpha1.traefik.io"
+MIDDLEWARES_ANNOTATION = "traefik.ingress.kubernetes.io/router.middlewares"
 NETWORK_PODS = re.compile(
     r"kube-(proxy|router)|calico|canal|cilium|anetd|aws-node$|azure-cns|flannel|weave|antrea|kindnet"
 )
@@ -39,16 +43,24 @@ def read(evidence: PlainEvidence, clusters: Sequence[Objects], found: Diagnosis)
         evidence.facts[code] = list(reader(evidence, clusters[0]))[:MAX_FACTS]
     elif reader := DESTINATION_READERS.get(code):
         evidence.facts[code] = list(reader(evidence, objects))[:MAX_FACTS]
-    if any(map(PROBLEM.search, evidence.log_lines)):
-        return
+    elif code == "mesh_policy_denies":
+        evidence.authorization = istio.read_authorization(objects, evidence)
+    elif code == "route_refuses" and evidence.route:
+        evidence.middlewares = _list_middlewares(objects, evidence.route)
+    if not any(map(PROBLEM.search, evidence.log_lines)):
+        _read_logs(evidence, clusters[0], objects, found)
+
+
+def _read_logs(evidence: PlainEvidence, home: Objects, objects: Objects, found: Diagnosis) -> None:
+    code = found.cause.code if found.cause else ""
     if found.first_broken in ("destination pod", "application"):
         _read_destination_log(evidence, objects)
     elif found.first_broken == "dns" and evidence.uses_cluster_dns and code in DNS_SERVER_CODES:
-        for pod in list_dns_pods(clusters[0])[:2]:
-            _add_log(evidence, clusters[0], pod, get_application(pod)["name"])
+        for pod in list_dns_pods(home)[:2]:
+            _add_log(evidence, home, pod, get_application(pod)["name"])
     elif found.first_broken == "source pod":
         for name in {each["name"] for each in get_containers(evidence.pod)} & MESHES.keys():
-            _add_log(evidence, clusters[0], evidence.pod, name)
+            _add_log(evidence, home, evidence.pod, name)
 
 
 def _read_destination_log(evidence: PlainEvidence, objects: Objects) -> None:
@@ -97,9 +109,12 @@ def _read_workload_events(evidence: PlainEvidence, objects: Objects) -> Facts:
         )
 
 
-def _read_authorizations(evidence: PlainEvidence, objects: Objects) -> Facts:
-    if evidence.backend and evidence.backend.pods:
-        yield from istio.list_authorizations(objects, evidence.backend.pods[0])
+def _list_middlewares(objects: Objects, route: Route) -> list[Manifest]:
+    """Return the Middlewares of a route that are in its own namespace."""
+    references = get_annotations(route.manifest).get(MIDDLEWARES_ANNOTATION, "").replace(" ", "").split(",")
+    namespace = route.manifest["metadata"]["namespace"]
+    found = objects.list_custom(MIDDLEWARES, namespace) if any(references) else None
+    return [each for each in found or () if f"{namespace}-{get_name(each)}@kubernetescrd" in references]
 
 
 def _read_dns_pods(evidence: PlainEvidence, home: Objects) -> Facts:
@@ -137,5 +152,4 @@ DESTINATION_READERS: dict[str, Reader] = {
     "destination_not_ready": _read_pod_events,
     "load_balancer_pending": _read_service_events,
     "service_no_pods": _read_workload_events,
-    "mesh_policy_denies": _read_authorizations,
 }

@@ -6,7 +6,10 @@ import re
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.kubernetes import get_labels, get_name, get_value, is_selected
+from meshkit.protocols.headers import find_value
+from meshkit.trace.plain.authorization import Authorization
 from meshkit.trace.plain.collect.objects import Objects
+from meshkit.trace.plain.evidence import PlainEvidence
 
 ROOT = "istio-system"
 AUTHENTICATIONS = "peerauthentications.v1beta1.security.istio.io"
@@ -25,13 +28,36 @@ def find_strict_mtls(objects: Objects, pod: Manifest, port: int) -> str:
     return ""
 
 
-def list_authorizations(objects: Objects, pod: Manifest) -> list[str]:
-    """Describe the AuthorizationPolicies that select a pod."""
-    return [
-        f"AuthorizationPolicy {each['metadata']['namespace']}/{get_name(each)} selects the pod "
-        f"with the action {get_value(each, 'spec.action') or 'ALLOW'}"
-        for each in _list_applied(objects, AUTHORIZATIONS, pod, "spec.selector.matchLabels")
-    ]
+def read_authorization(objects: Objects, evidence: PlainEvidence) -> Authorization | None:
+    """Return the AuthorizationPolicies of the destination's pod, with what the trace knows about its request."""
+    endpoint = next((each for each in evidence.backend.ready if each.pod), None) if evidence.backend else None
+    if not endpoint or not endpoint.pod:
+        return None
+    applied = _list_applied(objects, AUTHORIZATIONS, endpoint.pod, "spec.selector.matchLabels")
+    policies = [each for each in applied if {"targetRef", "targetRefs"}.isdisjoint(each.get("spec") or ())]
+    attributes = {"ports": str(endpoint.port), "methods": "POST" if evidence.protocol == "grpc" else "GET"}
+    if not evidence.route:  # an ingress controller has its own identity, and can change the request
+        attributes |= _describe_request(evidence)
+    return Authorization(policies, attributes)
+
+
+def _describe_request(evidence: PlainEvidence) -> dict[str, str]:
+    attributes = {"hosts": (find_value(evidence.headers, "host") or evidence.target.authority).lower()}
+    if evidence.protocol != "grpc":
+        attributes["paths"] = evidence.target.path.partition("?")[0]
+    if not evidence.headers and "?" not in evidence.target.path:
+        attributes["requestPrincipals"] = ""
+    if evidence.mesh != "Istio":
+        attributes |= {"principals": "", "namespaces": ""}
+    if evidence.is_remote:
+        return attributes
+    if evidence.mesh == "Istio":
+        namespace = evidence.pod["metadata"]["namespace"]
+        account = evidence.pod["spec"].get("serviceAccountName") or "default"
+        attributes |= {"principals": f"cluster.local/ns/{namespace}/sa/{account}", "namespaces": namespace}
+    if evidence.via == "ephemeral" and evidence.backend and not evidence.backend.is_external:
+        attributes["ipBlocks"] = evidence.pod["status"]["podIP"]
+    return attributes
 
 
 def find_registry_only(objects: Objects, pod: Manifest, host: str) -> str:

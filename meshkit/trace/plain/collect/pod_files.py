@@ -12,14 +12,13 @@ from meshkit.errors import MeshkitError
 from meshkit.kubernetes import get_name
 from meshkit.protocols.headers import Fields
 from meshkit.redaction.messages import shorten
+from meshkit.trace.log_lines import HIDDEN
 from meshkit.trace.plain.request_headers import hide_values
 
 MAX_BYTES = 8 << 20
 READ_S = 10.0
 SHOWN_LINES = 3
 MAX_LENGTH = 500
-HIDDEN = re.compile(r"\x1b\[[0-9;]*m|\?[^\s\"]+|[^ -~]")
-"""Colors, control characters, and the queries of URLs, which can contain other clients' secrets."""
 
 
 def read_output(kube: Kube, pod: Manifest, container: str, command: Sequence[str]) -> str:

@@ -9,12 +9,13 @@ from datetime import datetime
 from meshkit.errors import MeshkitError
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.kubernetes import Manifest, get_name
+from meshkit.trace.log_lines import HIDDEN
 from meshkit.trace.plain.arguments import Target, is_in_range
 from meshkit.trace.plain.causes.proxy_errors import CLOSED_EARLY
 from meshkit.trace.plain.circumstances import Upstream
 from meshkit.trace.plain.collect import backends, changes
 from meshkit.trace.plain.collect.objects import Objects, get_cluster
-from meshkit.trace.plain.collect.pod_files import HIDDEN, quote_lines, read_log
+from meshkit.trace.plain.collect.pod_files import quote_lines, read_log
 from meshkit.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence
 from meshkit.trace.plain.path import Backend
 from meshkit.trace.plain.pod.messages import CLIENT

@@ -3,20 +3,39 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from http import HTTPStatus
 
 from meshkit.trace.plain.collect.agent import Agent
 from meshkit.trace.plain.collect.variations import vary_address
 from meshkit.trace.plain.diagnosis import CERTIFICATE_CODES
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.findings import find_causes
+from meshkit.trace.plain.measurements import Variation
 from meshkit.trace.plain.pod.messages import Request
 
 
 def measure(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
-    """Verify the certificate at the name's own address, if clients must reject the certificate that they get."""
-    if not any(each.certificate for each in evidence.attempts):
-        return
-    if any(each.code in CERTIFICATE_CODES and each.severity == "error" for each in find_causes(evidence)):
+    """Find the name's own address. Send a request there only if the answers so far are of no use to clients."""
+    if _has_invalid_certificate(evidence):
         verified = replace(request, verify=True, ca=evidence.options.ca)
         for variation, varied in vary_address(evidence, agent, verified):
             evidence.variations[variation] = agent.run([varied])
+    elif not _is_intended_server(evidence):
+        for variation, varied in vary_address(evidence, agent, request):
+            evidence.hidden_address = varied.address
+            if all(each.status >= HTTPStatus.BAD_REQUEST and not each.needs_login for each in evidence.attempts):
+                results = agent.run([varied])
+                if results[0].is_success:
+                    evidence.variations[variation] = results
+
+
+def _has_invalid_certificate(evidence: PlainEvidence) -> bool:
+    return any(each.certificate for each in evidence.attempts) and any(
+        each.code in CERTIFICATE_CODES and each.severity == "error" for each in find_causes(evidence)
+    )
+
+
+def _is_intended_server(evidence: PlainEvidence) -> bool:
+    """Return whether a certificate proves the name, or the name is a Service's, such as web.shop."""
+    is_service = any(".svc." in name for each in evidence.lookups if not each.from_hosts for name in each.names[-1:])
+    return is_service or evidence.is_loopback or evidence.works_with(Variation.VERIFIED)
