@@ -54,7 +54,16 @@ def diagnose(evidence: Evidence) -> Diagnosis:
         tag=evidence.request.tag if evidence.request else "",
         tested=_get_tested(evidence),
         recent_changes=describe_restarts(history.list_path_restarts(evidence)),
+        limit=_describe_limit(evidence) if verdict == "healthy" else "",
     )
+
+
+def _describe_limit(evidence: Evidence) -> str:
+    chain = evidence.source.chain
+    can_respond = not chain or chain.protocol != "tcp"
+    if evidence.request and evidence.request.status and can_respond and evidence.destination.sidecar is None:
+        return "the destination's sidecar could not be read, so it may have responded in place of the service"
+    return ""
 
 
 def _get_tested(evidence: Evidence) -> Tested:

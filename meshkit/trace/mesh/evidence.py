@@ -297,14 +297,16 @@ class Evidence:
 
     @property
     def is_refused_by_envoy(self) -> bool:
-        """Whether an Envoy returned a 4xx status itself, because of a limit or a missing route.
+        """Whether an Envoy returned a status below 500 itself, such as for a limit or a missing route.
 
         In this case, the only instance of the service received nothing. Without counters, the response decides.
         """
         request = self.request
         proxy = self.destination.sidecar
-        if request is None or not CLIENT_ERROR <= request.status < SERVER_ERROR:
+        if request is None or not 0 < request.status < SERVER_ERROR:
             return False
+        if request.status < CLIENT_ERROR and proxy and (self.source.sidecar or request.is_forwarded is not False):
+            return False  # the responder's counters decide
         if proxy is None or not self.destination.has_one_sidecar:
             lacks_header = request.is_forwarded is False and "server: envoy" in request.head
             is_from_source = self.source.sidecar is None and lacks_header

@@ -233,3 +233,17 @@ def test_parse_listeners_finds_routes_from_rds() -> None:
 
     assert (found.port, found.prefix) == (9000, "http.up.")
     assert [found.list_limits(envoy_listeners.ROUTE_TIMEOUT, path) for path in ("/off?a=b", "/")] == [[], [15.0]]
+
+
+def test_own_success_of_unreadable_source_sidecar_is_not_healthy() -> None:
+    evidence = seen.with_destination(seen.with_source(healthy(), sidecar=None), sidecar=None)
+    found = diagnose(seen.with_request(evidence, status=200, is_forwarded=False, head="server: envoy"))
+
+    assert (found.verdict, found.tested) == ("unknown", "proxy")
+
+
+def test_unreadable_destination_sidecar_limits_verdict() -> None:
+    evidence = seen.with_views(healthy(), {"chain": None}, {})
+
+    assert not diagnose(evidence).limit
+    assert "could not be read" in diagnose(seen.with_destination(evidence, sidecar=None)).limit
