@@ -21,11 +21,13 @@ from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
 from meshkit.trace.evidence import DataSource, describe_errors
 from meshkit.trace.exposed.summary import ExposureSummary
+from meshkit.trace.follow_ups.conclusion import Origins, follow_up_issues
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Checked, DoctorReport
 from meshkit.trace.mesh.collect import registered, tokens
 from meshkit.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
 from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups.table import create_origins
 from meshkit.trace.result import Diagnosis
 
 CONCURRENT_TRACES = 4
@@ -44,7 +46,7 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
     routes = [create_route(*pair) for pair in context.federation.pairs]
     traces = {DataSource(f"trace of {route}"): partial(_trace, context, route) for route in routes}
     traced, errors = call_all(traces, TRACE_S, limit=CONCURRENT_TRACES)
-    diagnoses: list[Diagnosis] = list(traced.values())
+    diagnoses: list[Diagnosis] = [diagnosis for diagnosis, _ in traced.values()]
     calls: dict[DataSource, Callable[[], Any]] = {
         DataSource("services", dc.name): partial(registered.find_issues, context, dc)
         for dc in context.federation.datacenters
@@ -56,8 +58,9 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
         failed |= unread
     checks = list(_run_checks(observation)) if observation else []
     exposed = observation.exposed if observation else ExposureSummary()
-    more = (issue for each in (*results.values(), exposed.issues) for issue in each)
-    found = issues.merge_issues(diagnoses, more, checks)
+    more = [*(issue for listed, _ in results.values() for issue in listed), *exposed.issues]
+    origins = {key: steps for _, each in (*results.values(), *traced.values()) for key, steps in each.items()}
+    found, unread_details = follow_up_issues(issues.merge_issues(diagnoses, more, checks), origins)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}
     missing |= {each.result.code: each.result.detail for each in checks if each.result.verdict == "skip"}
     missing |= {f"trace of {each.route}": NO_VERDICT for each in diagnoses if each.verdict == "unknown"}
@@ -66,7 +69,7 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
         federation=context.federation.name,
         issues=found,
         traced=tuple(diagnosis.route for diagnosis in diagnoses),
-        unavailable=tuple(sorted(unavailable.items())),
+        unavailable=tuple(sorted((unavailable | unread_details).items())),
         took_s=context.clock.monotonic() - began,
         is_complete=not missing,
     )
@@ -77,8 +80,11 @@ def create_route(source: Datacenter, destination: Datacenter) -> ServicePath:
     return ServicePath(*(ServiceRef(dc.name, probe_service(dc.name)) for dc in (source, destination)))
 
 
-def _trace(context: Context, route: ServicePath) -> Diagnosis:
-    return diagnose(Trace(context, route)())
+def _trace(context: Context, route: ServicePath) -> tuple[Diagnosis, Origins]:
+    evidence = Trace(context, route)()
+    diagnosis = diagnose(evidence)
+    findings = [each for each in (diagnosis.cause, *diagnosis.other_findings) if each]
+    return diagnosis, create_origins(context, evidence, findings)
 
 
 def _run_checks(observation: Observation) -> Iterator[Checked]:

@@ -9,8 +9,10 @@ import pytest
 from fakes.shop import Shop
 from meshkit.errors import ForbiddenError
 from meshkit.health.doctor import examine
+from meshkit.trace.follow_ups.conclusion import Conclusion
 from meshkit.trace.issues import DoctorReport
 from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.trace.mesh.follow_ups.table import STEPS
 
 
 def examined(shop: Shop) -> DoctorReport:
@@ -90,7 +92,7 @@ def test_examine_is_incomplete_if_a_part_fails(shop: Shop, monkeypatch: pytest.M
     def refuse(*_: Any, **__: Any) -> None:
         raise ForbiddenError("permission denied")
 
-    monkeypatch.setattr("meshkit.health.doctor._trace", lambda *_: diagnose(shop.trace()))
+    monkeypatch.setattr("meshkit.health.doctor._trace", lambda *_: (diagnose(shop.trace()), {}))
     assert examined(shop).is_complete
     monkeypatch.setattr(f"meshkit.health.doctor.{part}", refuse)
     found = examined(shop)
@@ -103,3 +105,11 @@ def test_examine_lists_skipped_checks(shop: Shop) -> None:
     shop.cluster("aks").faults.unreachable = True
 
     assert dict(examined(shop).unavailable)["wan_member_not_alive"] == "could not be checked in aks"
+
+
+def test_examine_follows_up_each_issue_once(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    check = {"Name": "app answers", "Status": "critical", "Output": "refused"}
+    shop.mesh.wan.store("aks").health["backend", False][0]["Checks"] = [check]
+    monkeypatch.setitem(STEPS, "health_critical", [lambda subject: Conclusion("read", f"repair {subject.service}")])
+
+    assert [each.fix for each in examined(shop).issues if each.code == "health_critical"] == ["repair backend"]

@@ -16,7 +16,7 @@ from meshkit.trace.exposed.findings import find_causes
 from meshkit.trace.exposed.follow_ups import application, limits, proxies
 from meshkit.trace.exposed.follow_ups.subject import Subject
 from meshkit.trace.follow_ups import logs, network, pods
-from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up
+from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up, identify
 from meshkit.trace.result import Diagnosis
 
 
@@ -62,10 +62,11 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
 
 def conclude(context: Context, ports: Sequence[ExposedEvidence]) -> Diagnosis:
     """Return the diagnosis of the worst port after the follow-ups of its findings."""
-    origins = {(each.code, each.text): evidence for evidence in ports for each in find_causes(evidence)}
+    origins = {identify(each): evidence for evidence in ports for each in find_causes(evidence)}
+    return follow_up(diagnose_ports(ports), lambda finding: list_steps(context, origins[identify(finding)], finding))
 
-    def list_steps(finding: Finding) -> list[Step]:
-        subject = Subject(context, origins[finding.code, finding.text], finding)
-        return [partial(step, subject) for step in STEPS.get(finding.code, ()) if not subject.side.error]
 
-    return follow_up(diagnose_ports(ports), list_steps)
+def list_steps(context: Context, evidence: ExposedEvidence, finding: Finding) -> list[Step]:
+    """Return the follow-ups of a finding on a path."""
+    subject = Subject(context, evidence, finding)
+    return [partial(step, subject) for step in STEPS.get(finding.code, ()) if not subject.side.error]

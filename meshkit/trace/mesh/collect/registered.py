@@ -10,6 +10,7 @@ from meshkit.expose.proxy_config import PREFIX
 from meshkit.federation.context import Context
 from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
+from meshkit.trace.follow_ups.conclusion import Origins
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Issue
 from meshkit.trace.mesh import catalog, components
@@ -17,6 +18,7 @@ from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.mesh.collect import clusters
 from meshkit.trace.mesh.evidence import ConsulView, Evidence, PathEnd
 from meshkit.trace.mesh.findings import evaluate
+from meshkit.trace.mesh.follow_ups.table import create_origins
 
 CODES = frozenset({"health_critical", "sidecar_missing", "sidecar_address_stale", "sidecar_down"})
 """Causes that need no evidence other than the catalog and pods."""
@@ -24,31 +26,34 @@ CODES = frozenset({"health_critical", "sidecar_missing", "sidecar_address_stale"
 INFRASTRUCTURE = frozenset({"consul", "mesh-gateway"})
 
 
-def find_issues(context: Context, dc: Datacenter) -> tuple[Issue, ...]:
-    """Return the issues of a datacenter's services and their upstreams."""
+def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Origins]:
+    """Return the issues of a datacenter's services and their upstreams, and their follow-ups."""
     consul = context.consul(dc.name)
     names = [name for name in consul.services(dc.name) if not name.endswith("-sidecar-proxy")]
     names = [name for name in names if not name.startswith(PREFIX)]  # registered at a Service, not at a pod
-    return tuple(issue for name in sorted({*names} - INFRASTRUCTURE) for issue in _check(context, dc, consul, name))
+    found: list[Issue] = []
+    origins: Origins = {}
+    for name in sorted({*names} - INFRASTRUCTURE):
+        view = ConsulView(
+            instances=catalog.parse_instances(consul.health(name, dc.name)),
+            sidecars=catalog.parse_instances(consul.health(name, dc.name, proxies=True)),
+        )
+        if view.sidecars:  # some services are not meant to be in the mesh
+            evidence = _read_evidence(context, dc, view, name)
+            findings = [each for cause in MESH_CAUSES if cause.code in CODES for each in evaluate(evidence, cause)]
+            origins |= create_origins(context, evidence, findings)
+            found += (issues.from_finding(each, str(evidence.route.destination)) for each in findings)
+            found += _check_upstreams(context, dc, consul, view)
+    return found, origins
 
 
-def _check(context: Context, dc: Datacenter, consul: Consul, name: str) -> Iterator[Issue]:
-    view = ConsulView(
-        instances=catalog.parse_instances(consul.health(name, dc.name)),
-        sidecars=catalog.parse_instances(consul.health(name, dc.name, proxies=True)),
-    )
-    if not view.sidecars:
-        return  # some services are not meant to be in the mesh
+def _read_evidence(context: Context, dc: Datacenter, view: ConsulView, name: str) -> Evidence:
     source = PathEnd(dc.name, dc.context, dc.namespace, dc.primary)
     side = replace(source, consul=view)
     entry = components.find_sidecar(side)
     side = replace(side, pod=clusters.find_pod(context.kube[dc.name], entry.address) if entry else None)
     service = ServiceRef(dc.name, name)
-    evidence = Evidence(ServicePath(service, service), context.clock.now(), source, side)
-    for cause in MESH_CAUSES:
-        if cause.code in CODES:
-            yield from (issues.from_finding(finding, str(service)) for finding in evaluate(evidence, cause))
-    yield from _check_upstreams(context, dc, consul, view)
+    return Evidence(ServicePath(service, service), context.clock.now(), source, side)
 
 
 def _check_upstreams(context: Context, dc: Datacenter, consul: Consul, view: ConsulView) -> Iterator[Issue]:

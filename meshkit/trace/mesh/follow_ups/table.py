@@ -7,7 +7,7 @@ from functools import partial
 
 from meshkit.federation.context import Context
 from meshkit.trace.cause import Finding
-from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up
+from meshkit.trace.follow_ups.conclusion import Conclusion, Origins, Step, follow_up, identify
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.mesh.evidence import Evidence
 from meshkit.trace.mesh.follow_ups import configuration, connections, dns, reasons, routing, servers, workloads, xds
@@ -114,10 +114,16 @@ STEPS: dict[str, Steps] = {
 def conclude(context: Context, evidence: Evidence) -> Diagnosis:
     """Return the diagnosis of a path after the follow-ups of its findings."""
     diagnosis = diagnose(evidence)
-    findings = [each for each in (diagnosis.cause, *diagnosis.other_findings) if each and each.severity != "note"]
+    findings = [each for each in (diagnosis.cause, *diagnosis.other_findings) if each]
+    return follow_up(diagnosis, partial(_list_steps, context, evidence, findings))
 
-    def list_steps(finding: Finding) -> list[Step]:
-        subject = Subject(context, evidence, finding, [each for each in findings if each != finding])
-        return [partial(step, subject) for step in STEPS.get(finding.code, ()) if subject.side.reachable]
 
-    return follow_up(diagnosis, list_steps)
+def create_origins(context: Context, evidence: Evidence, findings: Sequence[Finding]) -> Origins:
+    """Return the steps of a path's findings, for issues that several paths can share."""
+    return dict.fromkeys(map(identify, findings), partial(_list_steps, context, evidence, findings))
+
+
+def _list_steps(context: Context, evidence: Evidence, findings: Sequence[Finding], finding: Finding) -> list[Step]:
+    others = [each for each in findings if each.severity != "note" and identify(each) != identify(finding)]
+    subject = Subject(context, evidence, finding, others)
+    return [partial(step, subject) for step in STEPS.get(finding.code, ()) if subject.side.reachable]
