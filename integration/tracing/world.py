@@ -213,12 +213,15 @@ class World:
         finally:
             self.iptables(address, "-D", chain, *match, "-j", verdict)
 
+    def read_configuration(self, placed: Workload) -> str:
+        """Return the configuration of a workload's Envoy."""
+        return self.context.kube[placed.datacenter].loopback_get(placed.name, NAMESPACE, 19000, ("/config_dump",))[0]
+
     def configured(self, placed: Workload, words: str) -> None:
         """Wait until the configuration of a workload's Envoy contains this text and is completely active."""
-        kube = self.context.kube[placed.datacenter]
 
         def given() -> bool:
-            dump = kube.loopback_get(placed.name, NAMESPACE, 19000, ("/config_dump",))[0]
+            dump = self.read_configuration(placed)
             return words in dump and "warming_state" not in dump
 
         self.wait_for(given, f"{words} in the configuration of {placed.name}'s Envoy")

@@ -125,6 +125,8 @@ def upstream_in_a_datacenter_that_is_not(world: World) -> Iterator[None]:
     world.register(other.sidecar(), world.source.datacenter)
     yield
     world.register(world.source.sidecar(), world.source.datacenter)
+    # Envoy waits 15 s for the unknown datacenter's endpoints, which later traces would report.
+    world.wait_for(lambda: ".nowhere." not in world.read_configuration(world.source), "the end of that upstream")
 
 
 @breakage("failover_dead", "lookup")
