@@ -101,6 +101,12 @@ def test_crashing_member_is_one_finding_with_exit_code(shop, run):
     assert "the data directory is locked" in paste_fix(shop, fix)
 
 
+def test_deep_check_reads_why_member_crashes(shop):
+    found = json.loads(shop.lab.meshkit("check", "--deep", "-o", "json", check=False).stdout)
+    texts = [each["evidence"] for each in found["issues"] if each["code"] == "application_no_pods"]
+    assert any("exited with code 14" in each for each in texts), found
+
+
 def test_user_without_federation_learns_where_path_continues(shop, tmp_path):
     resources = "pods,pods/ephemeralcontainers,pods/exec,pods/attach,services,endpointslices,networkpolicies,configmaps"
     shop.apply(shop.far, CALLING)

@@ -67,6 +67,7 @@ def as_json(diagnosis: Diagnosis) -> dict[str, Any]:
         "route": diagnosis.route,
         "verdict": diagnosis.verdict,
         "tested": diagnosis.tested,
+        "limit": diagnosis.limit,
         "first_broken": diagnosis.first_broken,
         "cause": finding_as_json(diagnosis.cause) if diagnosis.cause else None,
         "hops": [asdict(hop) for hop in diagnosis.hops],

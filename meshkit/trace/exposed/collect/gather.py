@@ -58,7 +58,7 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request
 
 
 def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
-    """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
+    """Return the issues of all exposures. Send no requests. ``deep`` opens connections and follows up issues."""
     found = read_paths(context)
     examined = _examine_deeply(context, found) if deep else summary.summarize(found)
     used = {place.datacenter for place in find_places(context.federation.exposures)}
