@@ -61,5 +61,5 @@ def check(context: Context) -> CheckReport:
 
 def examine(context: Context) -> CheckReport:
     """Run all checks, trace all paths and check every service."""
-    found = doctor.examine(context)
+    found = doctor.examine(context, follow_up=True)
     return CheckReport(found.healthy, found.issues, deep=found)

@@ -20,14 +20,16 @@ from meshkit.health.observation import Observation
 from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
 from meshkit.trace.evidence import DataSource, describe_errors
+from meshkit.trace.exposed.follow_ups import table as exposed_follow_ups
 from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.trace.follow_ups.conclusion import Origins, follow_up_issues
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Checked, DoctorReport
 from meshkit.trace.mesh.collect import registered, tokens
 from meshkit.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
+from meshkit.trace.mesh.collect.registered import Examined
 from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.follow_ups.table import create_origins
+from meshkit.trace.mesh.follow_ups import table as mesh_follow_ups
 from meshkit.trace.result import Diagnosis
 
 CONCURRENT_TRACES = 4
@@ -40,8 +42,11 @@ OBSERVATION = DataSource("meshkit check")
 NO_VERDICT = "no request succeeded, and the cause is unknown"
 
 
-def examine(context: Context, observation: Observation | None = None) -> DoctorReport:
-    """Return all issues of a federation. Read its state from the clusters, unless a deep ``observation`` is given."""
+def examine(context: Context, observation: Observation | None = None, *, follow_up: bool = False) -> DoctorReport:
+    """Return all issues of a federation. Read its state from the clusters, unless a deep ``observation`` is given.
+
+    With ``follow_up``, issues get exact fixes and can quote the logs of applications, which a support bundle must not.
+    """
     began = context.clock.monotonic()
     routes = [create_route(*pair) for pair in context.federation.pairs]
     traces = {DataSource(f"trace of {route}"): partial(_trace, context, route) for route in routes}
@@ -59,7 +64,8 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
     checks = list(_run_checks(observation)) if observation else []
     exposed = observation.exposed if observation else ExposureSummary()
     more = [*(issue for listed, _ in results.values() for issue in listed), *exposed.issues]
-    origins = {key: steps for _, each in (*results.values(), *traced.values()) for key, steps in each.items()}
+    paths = [path for _, examined in (*results.values(), *traced.values()) for path in examined]
+    origins = _create_origins(context, exposed, paths) if follow_up else {}
     found, unread_details = follow_up_issues(issues.merge_issues(diagnoses, more, checks), origins)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}
     missing |= {each.result.code: each.result.detail for each in checks if each.result.verdict == "skip"}
@@ -75,16 +81,23 @@ def examine(context: Context, observation: Observation | None = None) -> DoctorR
     )
 
 
+def _create_origins(context: Context, exposed: ExposureSummary, paths: Examined) -> Origins:
+    origins = exposed_follow_ups.create_origins(context, exposed.evidence)
+    for evidence, findings in paths:
+        origins |= mesh_follow_ups.create_origins(context, evidence, findings)
+    return origins
+
+
 def create_route(source: Datacenter, destination: Datacenter) -> ServicePath:
     """Return the path between the probes of two datacenters."""
     return ServicePath(*(ServiceRef(dc.name, probe_service(dc.name)) for dc in (source, destination)))
 
 
-def _trace(context: Context, route: ServicePath) -> tuple[Diagnosis, Origins]:
+def _trace(context: Context, route: ServicePath) -> tuple[Diagnosis, Examined]:
     evidence = Trace(context, route)()
     diagnosis = diagnose(evidence)
     findings = [each for each in (diagnosis.cause, *diagnosis.other_findings) if each]
-    return diagnosis, create_origins(context, evidence, findings)
+    return diagnosis, [(evidence, findings)]
 
 
 def _run_checks(observation: Observation) -> Iterator[Checked]:

@@ -348,7 +348,7 @@ def test_proxies_are_not_checked_as_sidecars(shop, world, monkeypatch):
     context = world.context()
     shop.catalog[SERVER, True] = shop.catalog[SERVER, False]
     monkeypatch.setattr(type(context.consul("eks")), "services", lambda *_: {SERVER: []})
-    assert registered.find_issues(context, context.get_cluster("eks")) == ([], {})
+    assert registered.find_issues(context, context.get_cluster("eks"))[0] == []
 
 
 def test_bundle_has_proxies_and_deep_check_but_no_configuration_of_envoy(shop, tmp_path):

@@ -92,7 +92,7 @@ def test_examine_is_incomplete_if_a_part_fails(shop: Shop, monkeypatch: pytest.M
     def refuse(*_: Any, **__: Any) -> None:
         raise ForbiddenError("permission denied")
 
-    monkeypatch.setattr("meshkit.health.doctor._trace", lambda *_: (diagnose(shop.trace()), {}))
+    monkeypatch.setattr("meshkit.health.doctor._trace", lambda *_: (diagnose(shop.trace()), []))
     assert examined(shop).is_complete
     monkeypatch.setattr(f"meshkit.health.doctor.{part}", refuse)
     found = examined(shop)
@@ -107,9 +107,12 @@ def test_examine_lists_skipped_checks(shop: Shop) -> None:
     assert dict(examined(shop).unavailable)["wan_member_not_alive"] == "could not be checked in aks"
 
 
-def test_examine_follows_up_each_issue_once(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_examine_follows_up_issues_only_on_request(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     check = {"Name": "app answers", "Status": "critical", "Output": "refused"}
     shop.mesh.wan.store("aks").health["backend", False][0]["Checks"] = [check]
     monkeypatch.setitem(STEPS, "health_critical", [lambda subject: Conclusion("read", f"repair {subject.service}")])
 
-    assert [each.fix for each in examined(shop).issues if each.code == "health_critical"] == ["repair backend"]
+    found = examine(shop.mesh.context(), follow_up=True)
+
+    assert "repair backend" not in {each.fix for each in examined(shop).issues}
+    assert [each.fix for each in found.issues if each.code == "health_critical"] == ["repair backend"]

@@ -33,6 +33,8 @@ class ExposureSummary:
     """The exposure of each examined path, as ``NAMESPACE/NAME``."""
     broken: frozenset[tuple[str, int, str, str]] = frozenset()
     """The paths with errors, as the keys of their flows: name, port, calling datacenter and serving datacenter."""
+    evidence: Sequence[ExposedEvidence] = field(default=(), repr=False)
+    """The paths of a deep examination, for the follow-ups of its issues."""
 
 
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:

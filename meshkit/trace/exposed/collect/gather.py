@@ -16,7 +16,6 @@ from meshkit.expose.proxy_config import find_places, get_identity
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Exposure
-from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import SERVER_ERROR, DataSource
 from meshkit.trace.exposed import egress, summary
 from meshkit.trace.exposed.causes.degradation import SLOW
@@ -27,8 +26,6 @@ from meshkit.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.trace.exposed.collect.requests import Request
 from meshkit.trace.exposed.evidence import REQUEST, ExposedEvidence, ExposedPath
 from meshkit.trace.exposed.findings import find_causes
-from meshkit.trace.exposed.follow_ups import table
-from meshkit.trace.follow_ups.conclusion import Origins, Step, follow_up_issues, identify
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.mesh.causes.network import MAX_RTT_S
 from meshkit.trace.mesh.collect.gather import Trace
@@ -51,35 +48,24 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request
         found = [replace(old, source=new.source, destination=new.destination) for old, new in again]
     found = _connect_to_imports(context, found)
     found = _read_gateways(context, found)
-    found = _read_pods(context, found)
+    found = read_pods(context, found)
     found = _repeat_slow_requests(context, found, request)
     found = _call_pods(context, found, request)
     return _trace_mesh(context, _connect_to_applications(context, found))
 
 
 def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
-    """Return the issues of all exposures. Send no requests. ``deep`` opens connections and follows up issues."""
+    """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
     found = read_paths(context)
-    examined = _examine_deeply(context, found) if deep else summary.summarize(found)
+    if deep:
+        found = _connect_to_applications(context, found)
+    examined = replace(summary.summarize(found), evidence=found if deep else ())
     used = {place.datacenter for place in find_places(context.federation.exposures)}
     missing = used - {dc.name for dc in context.clusters}
     why = "this command doesn't read that datacenter"
     return replace(
         examined, unavailable={**examined.unavailable, **{f"exposures in {name}": why for name in sorted(missing)}}
     )
-
-
-def _examine_deeply(context: Context, found: Paths) -> summary.ExposureSummary:
-    def list_steps(evidence: ExposedEvidence, finding: Finding) -> list[Step]:
-        if finding.code not in table.STEPS:
-            return []
-        return table.list_steps(context, _read_pods(context, [evidence])[0], finding)
-
-    found = _connect_to_applications(context, found)
-    examined = summary.summarize(found)
-    origins: Origins = {identify(cause): partial(list_steps, each) for each in found for cause in find_causes(each)}
-    issues, _ = follow_up_issues(examined.issues, origins)  # without details, an issue keeps its general fix
-    return replace(examined, issues=issues)
 
 
 def read_paths(context: Context) -> Paths:
@@ -135,7 +121,7 @@ def _send_requests(context: Context, found: Paths, request: Request) -> Paths:
     )
 
 
-def _read_pods(context: Context, found: Paths) -> Paths:
+def read_pods(context: Context, found: Paths) -> Paths:
     """Read the pods of the application and of the gateways."""
     crossing = [each for each in found if each.path.crosses]
     names = {side.place.datacenter for each in crossing for side, _ in each.sides}

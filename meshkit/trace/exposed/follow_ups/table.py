@@ -10,13 +10,14 @@ from meshkit.expose.pod.names import PROXY
 from meshkit.expose.proxy_objects import SELECTOR
 from meshkit.federation.context import Context
 from meshkit.trace.cause import Finding
+from meshkit.trace.exposed.collect.gather import read_pods
 from meshkit.trace.exposed.diagnosis import diagnose_ports
 from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.exposed.findings import find_causes
 from meshkit.trace.exposed.follow_ups import application, limits, proxies
 from meshkit.trace.exposed.follow_ups.subject import Subject
 from meshkit.trace.follow_ups import logs, network, pods
-from meshkit.trace.follow_ups.conclusion import Conclusion, Step, follow_up, identify
+from meshkit.trace.follow_ups.conclusion import Conclusion, Origins, Step, follow_up, identify
 from meshkit.trace.result import Diagnosis
 
 
@@ -63,10 +64,18 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
 def conclude(context: Context, ports: Sequence[ExposedEvidence]) -> Diagnosis:
     """Return the diagnosis of the worst port after the follow-ups of its findings."""
     origins = {identify(each): evidence for evidence in ports for each in find_causes(evidence)}
-    return follow_up(diagnose_ports(ports), lambda finding: list_steps(context, origins[identify(finding)], finding))
+    return follow_up(diagnose_ports(ports), lambda finding: _list_steps(context, origins[identify(finding)], finding))
 
 
-def list_steps(context: Context, evidence: ExposedEvidence, finding: Finding) -> list[Step]:
-    """Return the follow-ups of a finding on a path."""
+def create_origins(context: Context, paths: Sequence[ExposedEvidence]) -> Origins:
+    """Return the steps of the findings on paths whose pods have not been read yet."""
+
+    def list_steps(evidence: ExposedEvidence, finding: Finding) -> list[Step]:
+        return _list_steps(context, read_pods(context, [evidence])[0], finding) if finding.code in STEPS else []
+
+    return {identify(finding): partial(list_steps, each) for each in paths for finding in find_causes(each)}
+
+
+def _list_steps(context: Context, evidence: ExposedEvidence, finding: Finding) -> list[Step]:
     subject = Subject(context, evidence, finding)
     return [partial(step, subject) for step in STEPS.get(finding.code, ()) if not subject.side.error]

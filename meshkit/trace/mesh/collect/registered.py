@@ -10,7 +10,7 @@ from meshkit.expose.proxy_config import PREFIX
 from meshkit.federation.context import Context
 from meshkit.model.federation import Datacenter
 from meshkit.trace import issues
-from meshkit.trace.follow_ups.conclusion import Origins
+from meshkit.trace.cause import Finding
 from meshkit.trace.hops import ServicePath, ServiceRef
 from meshkit.trace.issues import Issue
 from meshkit.trace.mesh import catalog, components
@@ -18,21 +18,23 @@ from meshkit.trace.mesh.causes import MESH_CAUSES
 from meshkit.trace.mesh.collect import clusters
 from meshkit.trace.mesh.evidence import ConsulView, Evidence, PathEnd
 from meshkit.trace.mesh.findings import evaluate
-from meshkit.trace.mesh.follow_ups.table import create_origins
 
 CODES = frozenset({"health_critical", "sidecar_missing", "sidecar_address_stale", "sidecar_down"})
 """Causes that need no evidence other than the catalog and pods."""
 
 INFRASTRUCTURE = frozenset({"consul", "mesh-gateway"})
 
+Examined = list[tuple[Evidence, list[Finding]]]
+"""The evidence of paths, each with its findings."""
 
-def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Origins]:
-    """Return the issues of a datacenter's services and their upstreams, and their follow-ups."""
+
+def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Examined]:
+    """Return the issues of a datacenter's services and their upstreams, and the evidence for their findings."""
     consul = context.consul(dc.name)
     names = [name for name in consul.services(dc.name) if not name.endswith("-sidecar-proxy")]
     names = [name for name in names if not name.startswith(PREFIX)]  # registered at a Service, not at a pod
     found: list[Issue] = []
-    origins: Origins = {}
+    examined = []
     for name in sorted({*names} - INFRASTRUCTURE):
         view = ConsulView(
             instances=catalog.parse_instances(consul.health(name, dc.name)),
@@ -41,10 +43,10 @@ def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Origins]
         if view.sidecars:  # some services are not meant to be in the mesh
             evidence = _read_evidence(context, dc, view, name)
             findings = [each for cause in MESH_CAUSES if cause.code in CODES for each in evaluate(evidence, cause)]
-            origins |= create_origins(context, evidence, findings)
+            examined.append((evidence, findings))
             found += (issues.from_finding(each, str(evidence.route.destination)) for each in findings)
             found += _check_upstreams(context, dc, consul, view)
-    return found, origins
+    return found, examined
 
 
 def _read_evidence(context: Context, dc: Datacenter, view: ConsulView, name: str) -> Evidence:
