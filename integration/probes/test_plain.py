@@ -211,3 +211,18 @@ def test_new_pod_address_is_reported_and_a_new_schedule_keeps_values(place: Plac
     assert place.read("results")["notes"] == []
     assert place.find("services") == {"service/mesh-probe"}
     assert "configmap/mesh-probe-dashboard" in place.find("configmaps")
+
+
+def test_deleted_namespace_leaves_no_rights_in_other_namespaces(place: Place, tmp_path: Path) -> None:
+    file = tmp_path / "probes.yaml"
+    file.write_text("probes: [{name: api, tcp: {host: kubernetes.default.svc, port: 443}}]")
+    place.probe("schedule", "-f", str(file), "--yes")
+    context = place.lab.names[0]
+
+    def count_rights() -> int:
+        return place.lab.kubectl(context, "get", "roles,rolebindings", "-A", "-o", "name").count(place.namespace)
+
+    assert count_rights() == 6
+    place.lab.kubectl(context, "delete", "namespace", place.namespace)
+    place.lab.kubectl(context, "create", "namespace", place.namespace)
+    wait(lambda: not count_rights(), "the removal of the Roles")

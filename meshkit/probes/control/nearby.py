@@ -65,10 +65,11 @@ def choose(
 
 def grant(session: AnySession, cluster: Cluster, nearby: Mapping[str, Relevance]) -> None:
     """Create a Role with its binding in each namespace. The schedule also works without them."""
+    owners = _find_owners(session, cluster)
 
     def apply(namespace: str) -> None:
         try:
-            for manifest in _create_objects(cluster, namespace, nearby[namespace]):
+            for manifest in _create_objects(cluster, namespace, nearby[namespace], owners):
                 session.kube[cluster.name].apply(manifest)
         except (ForbiddenError, NotFoundError) as error:
             session.observe(Note(f"outages won't list changes in namespace {namespace}: {error.text}", cluster.name))
@@ -92,9 +93,22 @@ def _get_name(cluster: Cluster) -> str:
     return f"{PROBE_RELEASE}-nearby-{cluster.namespace}"
 
 
-def _create_objects(cluster: Cluster, namespace: str, relevance: Relevance) -> tuple[Manifest, Manifest]:
+def _find_owners(session: AnySession, cluster: Cluster) -> list[Manifest]:
+    """Return the agent's namespace as an owner, so that a later namespace with the same name inherits no rights."""
+    with suppress(ForbiddenError):
+        if found := session.kube[cluster.name].get(Ref("Namespace", cluster.namespace)):
+            return [
+                {"apiVersion": "v1", "kind": "Namespace", "name": cluster.namespace, "uid": found["metadata"]["uid"]}
+            ]
+    return []
+
+
+def _create_objects(
+    cluster: Cluster, namespace: str, relevance: Relevance, owners: list[Manifest]
+) -> tuple[Manifest, Manifest]:
     name = _get_name(cluster)
-    head = {"apiVersion": f"{RBAC}/v1", "metadata": {"name": name, "namespace": namespace, "labels": dict(MANAGED)}}
+    metadata = {"name": name, "namespace": namespace, "labels": dict(MANAGED), "ownerReferences": owners}
+    head = {"apiVersion": f"{RBAC}/v1", "metadata": metadata}
     rules = [{"apiGroups": [""], "resources": ["events"], "verbs": ["list"]}]
     if relevance != "nodes":
         rules.append({"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]})
