@@ -306,7 +306,7 @@ class Evidence:
         if request is None or not 0 < request.status < SERVER_ERROR:
             return False
         if request.status < CLIENT_ERROR and proxy and (self.source.sidecar or request.is_forwarded is not False):
-            return False  # the responder's counters decide
+            return False  # find_responder decides from the sidecars' counters
         if proxy is None or not self.destination.has_one_sidecar:
             lacks_header = request.is_forwarded is False and "server: envoy" in request.head
             is_from_source = self.source.sidecar is None and lacks_header

@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 
 from meshkit.kubernetes import Manifest, get_labels
+from meshkit.trace.plain.arguments import format_range
 from meshkit.trace.plain.plugins import IGNORED_BY_CILIUM, Plugin, decide_with
 from meshkit.trace.plain.policies import GENERATED_LABELS, NAMESPACE_LABEL, PEERS, Direction, Flow, Party, is_applied
 
@@ -62,7 +63,7 @@ def _create_peer(peer: Party, namespace: str) -> Manifest:
 
 
 def _create_block(address: str) -> Manifest:
-    return {"ipBlock": {"cidr": f"{address}/{128 if ':' in address else 32}"}}
+    return {"ipBlock": {"cidr": format_range(address)}}
 
 
 def _create_selector(party: Party) -> Manifest:

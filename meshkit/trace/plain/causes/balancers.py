@@ -6,7 +6,7 @@ from http import HTTPStatus
 
 from meshkit.kubernetes import get_name, kubectl
 from meshkit.trace.cause import Causes, Detection, Detections
-from meshkit.trace.plain.arguments import is_in_range, is_private
+from meshkit.trace.plain.arguments import format_range, is_in_range, is_private
 from meshkit.trace.plain.causes import repairs
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.measurements import Variation
@@ -71,7 +71,7 @@ def _detect_source_range_excludes(e: PlainEvidence) -> Detections:
     is_known = own or all(is_private(cidr.partition("/")[0]) for cidr in ranges)
     if is_known and not any(is_in_range(address, cidr) for address in own for cidr in ranges):
         text = f"{backend} allows {', '.join(ranges)}; the source has {', '.join(own) or 'a public address'}"
-        wider = [*ranges, *(f"{each}/{128 if ':' in each else 32}" for each in own)]
+        wider = [*ranges, *map(format_range, own)]
         command = repairs.set_service_field(backend, "loadBalancerSourceRanges", wider)
         yield Detection(text, fix=f"allow the source; its other nodes need ranges too: {command}" if own else "")
 

@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from meshkit.kubernetes import Manifest, get_name, get_value
 from meshkit.trace.cause import Detection, Detections
-from meshkit.trace.plain.arguments import is_in_range, is_private
+from meshkit.trace.plain.arguments import format_range, is_in_range, is_private
 from meshkit.trace.plain.causes import repairs
 from meshkit.trace.plain.evidence import PlainEvidence
 from meshkit.trace.plain.path import Route
@@ -60,7 +60,7 @@ def _find_address_rules(e: PlainEvidence, route: Route) -> Detections:
             if not own:
                 yield Detection(text, fix=f"add the source's public address to its {key}")
             elif not any(is_in_range(own, each) for each in ranges):
-                operation = {"op": "add", "path": f"/spec/{key}/sourceRange/-", "value": _as_range(own)}
+                operation = {"op": "add", "path": f"/spec/{key}/sourceRange/-", "value": format_range(own)}
                 commands.append(repairs.create_patch(route.context, MIDDLEWARE, middleware, [operation]))
             if own and commands:
                 yield Detection(text, fix=_advise_on_address(own, commands))
@@ -99,7 +99,7 @@ def find_exclusion(e: PlainEvidence, route: Route) -> Detection | None:
         return Detection(text, route.context, fix=f"add the source's public address to {key}") if logged else None
     commands = _list_address_commands(e)
     if not any(is_in_range(own, each) for each in annotations[key].split(",")):
-        value = f"{annotations[key]},{_as_range(own)}"
+        value = f"{annotations[key]},{format_range(own)}"
         commands.append(repairs.annotate(route.context, route.kind, route.manifest, key, value))
     return Detection(text, route.context, fix=_advise_on_address(own, commands)) if commands else None
 
@@ -121,10 +121,6 @@ def _list_address_commands(e: PlainEvidence) -> list[str]:
 
 def _advise_on_address(address: str, commands: list[str]) -> str:
     return f"let the controller see the source's address {address}, and allow it: {' && '.join(commands)}"
-
-
-def _as_range(address: str) -> str:
-    return f"{address}/{128 if ':' in address else 32}"
 
 
 def _edit(route: Route) -> str:
