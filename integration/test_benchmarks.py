@@ -39,7 +39,7 @@ def test_bench_http_parser_measures_both_parsers(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_bench_probes_measures_meshkit(tmp_path: Path) -> None:
     figures = run_benchmark("bench-probes", tmp_path, "--alone")
-    assert figures["rate_per_core"]["tcp"]["meshkit"] > 0
+    assert min(figures["rate_per_core"][name]["meshkit"] for name in ("tcp", "http", "https")) > 0
     assert figures["rtt_error_us"]["icmp"]["meshkit"]["p99"] > 0
     assert figures["targets_10k"]["samples"] > 0
 

@@ -39,8 +39,10 @@ nodes:
 #   webhook: {url: {secret: probe-webhook, key: url}, format: slack}
 #   nearby: {kube-system: all, shop: targets, default: nodes}
 outages: {}
-# Secrets in this namespace that the agent may read.
+# Secrets in this namespace that the agent and the jobs may read. Probes send only those with the label
+# meshkit.dev/probe-credentials=true.
 secrets: []
+jobSecrets: []
 
 # The user's probes.yaml as JSON, for "meshkit probe schedule list".
 wanted: "[]"

@@ -9,7 +9,10 @@ STATE = {"mode": "ok", "messages": []}
 
 
 class Handler(BaseHTTPRequestHandler):
-    """``/mode/NAME`` changes how ``/`` and POST respond, and ``/messages`` returns the bodies of all POSTs."""
+    """``/mode/NAME`` changes how ``/`` and POST respond, and ``/messages`` returns the bodies of all POSTs.
+
+    ``/private`` needs the mode as a bearer token.
+    """
 
     def do_GET(self):
         mode = STATE["mode"]
@@ -19,6 +22,9 @@ class Handler(BaseHTTPRequestHandler):
             time.sleep(DELAYS_S.get(mode, 0))
             while mode == "leaking":
                 STATE.setdefault("leak", []).append(b"x" * 10_000_000)
+        elif self.path == "/private" and self.headers["Authorization"] != f"Bearer {mode}":
+            self.respond(401, "")
+            return
         body = json.dumps(STATE["messages"]) if self.path == "/messages" else ""
         self.respond(503 if (self.path, mode) == ("/", "failing") else 200, body)
 

@@ -62,6 +62,9 @@ def test_unmet_expectations_page_and_allowed_failures_do_not(tmp_path: Path) -> 
         until(lambda: list_firing(UNMET) == {"name", "slow", "hourly"}, "three pages", 60)
         until(lambda: list_firing(DOWN) == {"name"}, "a page for the wrong address")
         until(lambda: list_firing("MeshProbeLoss") == {"name"}, "no warning for the allowed failures")
+        until(lambda: list_firing("MeshProbeBudgetFastBurn") == {"name"}, "a page for the budget")
+        assert prometheus.values('ALERTS{probe!="", team="shop"}')
+        assert not prometheus.values('ALERTS{probe!="", team!="shop"}')
 
         kubernetes.schedule([])
         kubernetes.maps.pop("mesh-probe-schedule-jobs")
@@ -69,7 +72,9 @@ def test_unmet_expectations_page_and_allowed_failures_do_not(tmp_path: Path) -> 
 
 
 def _probe(name: str, target: ProbeTarget, expectation: str) -> dict[str, Any]:
-    return Probe(name, Series("aks", name, name, name), target, interval_s=0.2, expect=(expectation,)).as_json()
+    return Probe(
+        name, Series("aks", name, name, name), target, interval_s=0.2, expect=(expectation,), labels=(("team", "shop"),)
+    ).as_json()
 
 
 def _read_rules() -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypedDict
@@ -37,8 +38,16 @@ def as_pairs(given: Mapping[Any, object] | Sequence[str]) -> tuple[str, ...]:
     pairs = []
     for key, value in given.items():
         values = value if isinstance(value, list | tuple) else [value]
-        pairs += [f"{key}={each}" for each in values]
+        pairs += [f"{key}={_format_value(each)}" for each in values]
     return tuple(pairs)
+
+
+def _format_value(value: object) -> str:
+    """Return a nested mapping as YAML on one line, and other values as text."""
+    if not isinstance(value, Mapping):
+        return str(value)
+    items = (f"{key}: {json.dumps(each, ensure_ascii=False, default=os.fspath)}" for key, each in value.items())
+    return f"{{{', '.join(items)}}}"
 
 
 def as_bytes(passphrase: Passphrase) -> bytes | None:

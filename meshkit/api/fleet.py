@@ -275,7 +275,7 @@ class Fleet:
         source_ranges: Sequence[str] = (),
         **timing: Unpack[Timing],
     ) -> ProbeReport:
-        """Probe between any clusters, or an address from them, like ``meshkit probe run --no-mesh``.
+        """Probe between any clusters, or an address from them or ``local``, like ``meshkit probe run --no-mesh``.
 
         Load balancers need ``via``, because programs confirm everything by default.
         """
@@ -284,6 +284,8 @@ class Fleet:
         from meshkit.probes.specs.request import parse_pace
 
         wanted = _create_request(source, destination, mechanism, target)
+        if wanted.is_local and not (contexts or tags):
+            return self.mesh().probe(source, destination, mechanism=mechanism, target=target, expect=expect, **timing)
         with self._attend() as caller:
             choice = _choose_clusters(contexts, tags, namespace, lambda: wanted.places)
             pace = parse_pace(mechanism, **timing)

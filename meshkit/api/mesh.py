@@ -29,13 +29,14 @@ if TYPE_CHECKING:
 
 
 class Timing(TypedDict, total=False):
-    """The ``count`` or ``duration`` of a probe run, the ``interval`` or ``rate`` of its probes, and their timeout."""
+    """The ``count`` or ``duration`` of a run, the ``interval`` or ``rate`` of its probes, and their limits."""
 
     count: int
     duration: Duration
     interval: Duration
     rate: float
     timeout: Duration
+    retries: int
 
 
 class Mesh:

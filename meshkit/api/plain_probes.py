@@ -15,10 +15,12 @@ from meshkit.events import Finished, Started
 from meshkit.federation.caller import Caller
 from meshkit.federation.cluster_features import read_features
 from meshkit.fleet.cluster import PlainCluster
+from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.contexts import find_context
 from meshkit.fleet.session import AnySession
 from meshkit.probes.agent import responder
-from meshkit.probes.control import regions, runs
+from meshkit.probes.control import regions, run_reports, runs
+from meshkit.probes.control.credentials import Credentials
 from meshkit.probes.layers import NETWORK
 from meshkit.probes.plain import agents, load_balancers, routes, settings
 from meshkit.probes.plain.settings import AUTO, PODS, PUBLIC, AgentSettings
@@ -58,7 +60,7 @@ class PreparedRun:
         def report(windows: Sequence[Summary], lost: Mapping[str, str]) -> ProbeReport:
             expected = runs.get_expectations(plan)
             missing = {**self.missing, **lost}
-            return runs.create_report(
+            return run_reports.create_report(
                 "", windows, expected, began=began, missing=missing, floors=plan.floors, notes=plan.notes
             )
 
@@ -79,6 +81,9 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
     spec = _create_spec(run, found.clusters)
     session = found.session
     involved = settings.list_involved([spec], [each.name for each in found.clusters])
+    credentials = Credentials()
+    sources = [each.name for each in session.clusters if spec.is_for(each.name)]
+    call_each(lambda source: credentials.check(session, source, spec.find_references()), sources)
     with TemporaryAgents(session, run.agents.image, net_raw=spec.kind == "path") as temporary:
         began = time.monotonic()
         caller.observe(Started(agents.TASK))
@@ -92,6 +97,7 @@ def prepare(caller: Caller, run: PlainRun) -> Iterator[PreparedRun]:
         chosen = choose_routes(caller, session, started, pairs, run.agents) if pairs else {}
         plan = replace(
             routes.create_plan([spec], started, chosen),
+            credentials=credentials,
             notes=tuple(routes.describe(session, chosen)),
             floors=regions.get_min_rtts({each.name: each.tags["region"] for each in session.clusters}),
         )

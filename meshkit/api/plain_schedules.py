@@ -23,7 +23,7 @@ from meshkit.fleet.lease import Lease
 from meshkit.fleet.session import AnySession
 from meshkit.model.deletions import Deletion
 from meshkit.probes.agent import responder
-from meshkit.probes.control import probe_agent, results, schedules, webhooks
+from meshkit.probes.control import credentials, probe_agent, results, schedules, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.plain import installed_agents, routes, settings, stale_addresses
@@ -85,6 +85,7 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     via = session.each(choose, [each for each in session.clusters if each.name in destinations])
     sources = settings.list_sources(wanted, names)
     webhooks.check(session, loaded.webhook, map(session.get_cluster, sources))
+    credentials.check_schedule(session, loaded, map(session.get_cluster, sources))
     deletions = schedules.list_deletions(session, [each for each in session.clusters if each.name not in sources])
     deletion_plans.show(caller.observe, deletions)
     probe_runs.show_schedule(caller, loaded, names)

@@ -25,7 +25,7 @@ from meshkit.model.changes import Change, StepResult
 from meshkit.model.federation import Federation
 from meshkit.probes import expect as expectations
 from meshkit.probes import risks, slo
-from meshkit.probes.control import nearby, runs, schedules, webhooks
+from meshkit.probes.control import credentials, local_limits, nearby, runs, schedules, webhooks
 from meshkit.probes.expect import REFUSED, Condition, Verdict
 from meshkit.probes.layers import order
 from meshkit.probes.node_control import node_schedules
@@ -90,7 +90,9 @@ def run_with_progress(
     outcome = run(length, on_windows=add_warnings(observe, progress) if is_repeated else progress)
     observe(Finished(TASK, time.monotonic() - began, text=progress.text))
     notes = risks.describe_found(outcome.summaries.values(), may_repeat=timing.may_repeat) if each > 1 else ()
-    return replace(outcome, notes=(*outcome.notes, *notes))
+    failed = [key for key, summary in outcome.summaries.items() if summary.is_down]
+    unused = local_limits.describe_unused_proxy(plan.probes.get(LOCAL, ()), failed)
+    return replace(outcome, notes=(*outcome.notes, *notes, *unused))
 
 
 def add_warnings(observe: Observer, on_windows: runs.OnWindows) -> runs.OnWindows:
@@ -135,7 +137,9 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
             caller.confirm(f"run these probes in {', '.join(names)}?")
 
     with caller.connect(found, state) as context:
-        webhooks.check(context, loaded.webhook, [dc for dc in found.datacenters if loaded.has_source(dc.name)])
+        sources = [dc for dc in found.datacenters if loaded.has_source(dc.name)]
+        webhooks.check(context, loaded.webhook, sources)
+        credentials.check_schedule(context, loaded, sources)
         deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
         began = time.monotonic()
         if not dry_run:
@@ -158,6 +162,8 @@ def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> N
     caller.say(report.describe_load(wanted, names))
     caller.say(nearby.describe(spec.nearby))
     caller.say(report.describe_webhook(spec.webhook))
+    for text in report.describe_secrets(wanted):
+        caller.say(text)
     for text in risks.describe_expected(wanted):
         caller.observe(Note(text))
     if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:

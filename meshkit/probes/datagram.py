@@ -15,8 +15,9 @@ from meshkit.probes import packet_timestamps
 from meshkit.probes.loop import READ, Wait
 from meshkit.probes.names import Address
 from meshkit.probes.reasons import ProbeFailed
+from meshkit.probes.route import DirectRoute
 from meshkit.probes.sample import Sample
-from meshkit.probes.sockets import create_socket
+from meshkit.probes.sockets import bind_source, create_socket
 
 MAX_SIZE = 65535
 
@@ -24,12 +25,14 @@ MAX_SIZE = 65535
 class Datagram:
     """A UDP socket for one request. Close it after use."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, route: DirectRoute | None = None) -> None:
         family, self._target = address
         self._socket = create_socket(family, socket.SOCK_DGRAM)
         self._sent_stamp = self._stamp = 0
         self._sent = self._received = packet_timestamps.read_clocks()
         try:
+            if route and route.source:
+                bind_source(self._socket, route.source)
             if sys.platform == "linux":
                 packet_timestamps.enable(self._socket)
                 packet_timestamps.enable_error_queue(self._socket)
@@ -37,7 +40,7 @@ class Datagram:
                 # By default, macOS sends at most 9,216 bytes (net.inet.udp.maxdgram).
                 self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MAX_SIZE)
                 self._socket.connect(self._target)
-        except OSError:
+        except BaseException:
             self._socket.close()
             raise
 

@@ -15,8 +15,10 @@ from functools import partial
 
 from meshkit.probes import expect
 from meshkit.probes.layers import NETWORK
-from meshkit.probes.probe import PEERS, Probe
+from meshkit.probes.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.probe import PEERS, RETRY_PAUSE_S, Probe
 from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
 
 IN_FLIGHT_LIMIT = 4000
@@ -134,10 +136,38 @@ class Engine:
             self._resources.loop.spawn(steps, sample, now + probe.timeout_s, partial(self._finish, probe))
         return due + probe.interval_s
 
-    def _finish(self, probe: Probe, sample: Sample) -> None:
-        if sample.answers and sample.ok:
-            expect.check_answers(sample, probe.expect)
+    def _finish(self, probe: Probe, sample: Sample, failed: tuple[Sample, ...] = ()) -> None:
+        """Pass on a probe's result, or repeat the probe. ``failed`` are its earlier attempts."""
+        if probe.expect:
+            expect.apply_to_sample(sample, probe.expect)
+        if len(failed) < probe.retries and _should_retry(probe, sample):
+            self._retry(probe, (*failed, sample))
+            return
+        if failed and sample.ok:
+            first = describe_failure(failed[0].reason, failed[0].detail)
+            sample.detail = f"succeeded at attempt {len(failed) + 1} after: {first}"
+            sample.retransmits += len(failed)  # so that retries can't hide loss
         self._sink(probe, sample)
+
+    def _retry(self, probe: Probe, failed: tuple[Sample, ...]) -> None:
+        last = failed[-1]
+        sample = Sample(late_s=last.late_s, timeout_s=probe.timeout_s, earlier_s=last.age_s + RETRY_PAUSE_S)
+        begin = time.monotonic() + RETRY_PAUSE_S
+
+        def run() -> Steps:
+            yield WAIT_FOR_KEY, object(), begin
+            try:
+                yield from probe.target.observe(self._resources, sample)
+            except ProbeFailed as error:
+                if error.reason == SPARED:  # the failure must not get lost
+                    raise ProbeFailed(last.reason, last.detail) from error
+                raise
+
+        self._resources.loop.spawn(run(), sample, begin + probe.timeout_s, partial(self._finish, probe, failed=failed))
+
+
+def _should_retry(probe: Probe, sample: Sample) -> bool:
+    return not (sample.ok or (sample.reason in REFUSALS and expect.REFUSED in probe.expect))
 
 
 def _is_aimed_at_mesh(probe: Probe) -> bool:

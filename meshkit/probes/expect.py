@@ -6,6 +6,7 @@
     p99 < 120ms                  latency: p50, p90, p95, p99, mean, max or jitter
     resolves to 10.0.0.1         every DNS answer includes all of these addresses, separated by spaces
     certificate > 33%            remaining share of the certificate's lifetime
+    certificate > 14d            remaining time of the certificate, in d or h
 
 Commas join several expectations. An expectation fails if there is no data for it. Only ``refused`` and ``loss``
 allow failures. All other expectations imply ``reachable``.
@@ -43,10 +44,15 @@ LATENCIES: dict[str, Callable[[Summary], float | None]] = {
     "max": lambda s: s.latency.most if s.latency.count else None,
     JITTER: lambda s: s.jitter_s,
 }
-UNITS = {"us": 1e-6, "ms": 1e-3, "s": 1.0}
+UNITS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "h": 3600.0, "d": 86400.0}
+LONG_UNITS = ("d", "h")
+NEEDED_UNITS = {
+    LOSS: (("%",), "a percentage"),
+    CERTIFICATE: (("%", *LONG_UNITS), "a percentage, or a time in d or h"),
+}
 OPERATORS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _COMPARISON = re.compile(
-    r"(?P<name>[a-z0-9]+)\s*(?P<operator><=|>=|<|>)\s*(?P<limit>\d+(?:\.\d+)?)\s*(?P<unit>us|ms|s|%)", re.ASCII
+    r"(?P<name>[a-z0-9]+)\s*(?P<operator><=|>=|<|>)\s*(?P<limit>\d+(?:\.\d+)?)\s*(?P<unit>us|ms|s|h|d|%)", re.ASCII
 )
 _RESOLVES = re.compile(r"resolves to (?P<answers>\S+(?: \S+)*)")
 
@@ -63,6 +69,7 @@ class Condition:
     subject: str = ""
     compare: Callable[[float, float], bool] = operator.lt
     limit: float = 0.0
+    unit: str = ""
 
     @property
     def covers_failures(self) -> bool:
@@ -72,6 +79,11 @@ class Condition:
     def accepts(self, value: float) -> bool:
         """Return whether a value meets the comparison."""
         return self.compare(value, self.limit)
+
+    def get_turning_point(self, validity: tuple[float, float]) -> float:
+        """Return when a certificate reaches the limit of this expectation, in Unix seconds."""
+        begin, end = validity
+        return end - self.limit * (end - begin if self.unit == "%" else 1.0)
 
 
 @dataclass(frozen=True)
@@ -121,6 +133,17 @@ def imply_reachable(summary: Summary) -> Verdict:
     return Verdict(summary, REACHABLE, is_met=False, observed=_failures(summary), is_implied=True)
 
 
+def apply_to_sample(sample: Sample, texts: Sequence[str]) -> None:
+    """Apply the expectations that need more of a sample than a summary keeps."""
+    if sample.answers and sample.ok:
+        check_answers(sample, texts)
+    if len(sample.certificates) > 1:
+        conditions = [each for text in texts for each in parse(text) if each.subject == CERTIFICATE]
+        points = [(each.get_turning_point(found), found) for each in conditions for found in sample.certificates]
+        if points and min(points)[0] < time.time():  # the one that expires first can have a larger share left
+            sample.certificate = min(points)[1]
+
+
 def check_answers(sample: Sample, texts: Iterable[str]) -> None:
     """Mark a successful DNS probe as failed if its answer lacks a record that the expectations name."""
     parts = (part.strip() for text in texts for part in text.split(","))
@@ -143,7 +166,8 @@ def _condition(text: str) -> Condition:
         return Condition(text, _resolves(dns_records.normalize(match["answers"].split())), RESOLVES)
     match = _COMPARISON.fullmatch(text)
     if match is None:
-        raise ValueError(f"{text!r} is not an expectation; examples: reachable, refused, p99<120ms, loss<0.1%")
+        examples = "reachable, refused, p99<120ms, loss<0.1%, certificate>14d"
+        raise ValueError(f"{text!r} is not an expectation; examples: {examples}")
     return _comparison(match)
 
 
@@ -152,19 +176,20 @@ def _comparison(match: re.Match[str]) -> Condition:
     unit = match["unit"]
     limit = float(match["limit"])
     compare = OPERATORS[match["operator"]]
-    shares = {LOSS: _loss, CERTIFICATE: _certificate}
-    if name not in shares and name not in LATENCIES:
-        raise ValueError(f"unknown measurement {name}, expected one of {', '.join((*LATENCIES, *shares))}")
-    if (name in shares) != (unit == "%"):
-        raise ValueError(f"{name} needs {'a percentage' if name in shares else 'a time in us, ms or s'}")
+    others = {LOSS: _loss, CERTIFICATE: _certificate if unit == "%" else _certificate_time}
+    if name not in others and name not in LATENCIES:
+        raise ValueError(f"unknown measurement {name}, expected one of {', '.join((*LATENCIES, *others))}")
+    units, needed = NEEDED_UNITS.get(name, (("us", "ms", "s"), "a time in us, ms or s"))
+    if unit not in units:
+        raise ValueError(f"{name} needs {needed}")
 
     limit = limit / 100 if unit == "%" else limit * UNITS[unit]
 
     def evaluate(summary: Summary) -> tuple[bool, str]:
-        value, text = shares[name](summary) if name in shares else _latency(LATENCIES[name](summary))
+        value, text = others[name](summary) if name in others else _latency(LATENCIES[name](summary))
         return value is not None and compare(value, limit), text
 
-    return Condition(text=match[0], evaluate=evaluate, subject=name, compare=compare, limit=limit)
+    return Condition(text=match[0], evaluate=evaluate, subject=name, compare=compare, limit=limit, unit=unit)
 
 
 def _reachable(summary: Summary) -> tuple[bool, str]:
@@ -203,6 +228,14 @@ def _certificate(summary: Summary) -> tuple[float | None, str]:
     begin, end = summary.certificate
     left = (end - time.time()) / (end - begin) if end > begin else 0.0
     return left, f"{max(left, 0.0):.0%} of the certificate's lifetime remains"
+
+
+def _certificate_time(summary: Summary) -> tuple[float | None, str]:
+    if summary.certificate is None:
+        return _certificate(summary)
+    left_s = summary.certificate[1] - time.time()
+    amount = f"{left_s / UNITS['d']:.1f} days" if left_s > 2 * UNITS["d"] else f"{left_s / UNITS['h']:.1f} hours"
+    return left_s, f"the certificate expires in {amount}" if left_s > 0 else "the certificate has expired"
 
 
 def _latency(value: float | None) -> tuple[float | None, str]:

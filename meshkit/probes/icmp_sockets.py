@@ -21,7 +21,7 @@ from meshkit.probes import packet_timestamps, packets
 from meshkit.probes.loop import Loop
 from meshkit.probes.names import Address
 from meshkit.probes.reasons import OK, ProbeFailed
-from meshkit.probes.sockets import create_socket
+from meshkit.probes.sockets import bind_source, create_socket
 
 NONCE_LENGTH = 16
 MIN_SIZE = 2 + NONCE_LENGTH
@@ -62,7 +62,9 @@ class Ping:
 class PingSocket:
     """An ICMP socket. ``kind`` is "raw" or "ping"."""
 
-    def __init__(self, loop: Loop, family: socket.AddressFamily, *, dont_fragment: bool = False) -> None:
+    def __init__(
+        self, loop: Loop, family: socket.AddressFamily, *, dont_fragment: bool = False, source: str = ""
+    ) -> None:
         self._loop = loop
         self._version = packets.V4 if family == socket.AF_INET else packets.V6
         self._family = family
@@ -73,7 +75,9 @@ class PingSocket:
         self.kind, self._socket = _open(family)
         self._has_ip_header = self._version == packets.V4 and (self.kind == "raw" or sys.platform != "linux")
         try:
-            self._ident = self._set_up()
+            if source:
+                bind_source(self._socket, source)
+            self._ident = self._set_up(is_bound=bool(source))
             if dont_fragment:
                 self._socket.setsockopt(*DONT_FRAGMENT[family], PROBE)
             loop.listen(self._socket.fileno(), self._serve)
@@ -81,7 +85,7 @@ class PingSocket:
             self._socket.close()
             raise
 
-    def _set_up(self) -> int:
+    def _set_up(self, *, is_bound: bool) -> int:
         if sys.platform != "linux":
             for option in (socket.SO_RCVBUF, socket.SO_SNDBUF):
                 with suppress(OSError):  # macOS can refuse sizes near kern.ipc.maxsockbuf
@@ -95,7 +99,8 @@ class PingSocket:
         packet_timestamps.enable(self._socket, numbered=True)
         if self.kind == "ping":
             packet_timestamps.enable_error_queue(self._socket)
-            self._socket.bind(("", 0))
+            if not is_bound:
+                self._socket.bind(("", 0))
             return int(self._socket.getsockname()[1])
         return secrets.randbelow(1 << 16)
 

@@ -2,7 +2,7 @@
 
 An agent's mesh certificate consists of the files cert.pem, key.pem and roots.pem, which another process replaces when
 it renews them. While the certificate and key don't match, the previous TLS context stays in use. Certificates of other
-services exist only in memory. OpenSSL reads keys only from files, so their keys are in a memfd (a file in memory).
+services exist only in memory. OpenSSL reads keys only from files, so it gets them in a memfd or a pipe.
 """
 
 from __future__ import annotations
@@ -10,17 +10,25 @@ from __future__ import annotations
 import os
 import ssl
 import sys
-from collections.abc import Mapping
+import warnings
+from collections.abc import Hashable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.reasons import NO_CREDENTIALS, ProbeFailed, format_one_line
 
 MESH = "mesh"
 CERTIFICATE = "cert.pem"
 KEY = "key.pem"
 ROOTS = "roots.pem"
+TLS_VERSIONS = {
+    "1.0": ssl.TLSVersion.TLSv1,
+    "1.1": ssl.TLSVersion.TLSv1_1,
+    "1.2": ssl.TLSVersion.TLSv1_2,
+    "1.3": ssl.TLSVersion.TLSv1_3,
+}
 
 
 @dataclass(frozen=True)
@@ -32,32 +40,44 @@ class MeshCertificate:
     roots: str
 
 
+class ContextOptions(NamedTuple):
+    """What identifies a TLS context; see ``TlsOptions``. ``sources`` name its roots and client certificate."""
+
+    verify: str
+    identity: str = ""
+    alpn: tuple[str, ...] = ()
+    versions: tuple[str, ...] = ()
+    sources: Hashable = None
+
+
 class TlsContexts:
     """Cache of a process's TLS contexts."""
 
     def __init__(self, folder: Path | None, identities: Mapping[str, MeshCertificate]) -> None:
         self._folder = folder
         self._identities = identities
-        self._kept: dict[tuple[Any, ...], tuple[Any, ssl.SSLContext]] = {}
+        self._kept: dict[ContextOptions, tuple[Any, ssl.SSLContext]] = {}
 
-    def context(self, verify: str, roots: str, identity: str, alpn: tuple[str, ...]) -> ssl.SSLContext:
-        """Return a TLS context. See ``secure.TlsOptions`` for the arguments.
+    def context(self, wanted: ContextOptions, roots: str = "", client: tuple[str, str] | None = None) -> ssl.SSLContext:
+        """Return a TLS context. ``roots`` and ``client``, a certificate with its key, are the current PEM texts.
 
-        Raise ProbeFailed if the identity is missing or the roots are invalid.
+        Raise ProbeFailed if a certificate is missing or invalid.
         """
-        source = identity or (MESH if verify == MESH and not roots else "")
-        stamp = self._stamp(source)
-        wanted = (verify, roots, identity, alpn)
+        has_mesh_roots = wanted.verify == MESH and not roots
+        source = wanted.identity or (MESH if has_mesh_roots else "")
+        stamp = self._stamp(source), roots, client
         kept = self._kept.get(wanted)
         if kept is not None and kept[0] == stamp:
             return kept[1]
-        context = _create_context(verify, alpn)
-        _load_roots(context, verify, roots)
+        context = _create_context(wanted)
+        _load_roots(context, wanted.verify, roots)
+        if client:
+            _load_client(context, *client)
         try:
             certificate = self._read_certificate(source) if source else None
-            if certificate and identity:
-                _load_identity(context, certificate)
-            if certificate and verify == MESH and not roots:
+            if certificate and wanted.identity:
+                _load_pair(context, certificate.certificate, certificate.key)
+            if certificate and has_mesh_roots:
                 context.load_verify_locations(cadata=certificate.roots)
         except (OSError, ValueError) as error:
             if kept is not None:
@@ -94,15 +114,21 @@ class TlsContexts:
         return MeshCertificate(*files)
 
 
-def _create_context(verify: str, alpn: tuple[str, ...]) -> ssl.SSLContext:
+def _create_context(wanted: ContextOptions) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = verify == "system"
-    context.verify_mode = ssl.CERT_NONE if verify == "none" else ssl.CERT_REQUIRED
+    context.check_hostname = wanted.verify == "system"
+    context.verify_mode = ssl.CERT_NONE if wanted.verify == "none" else ssl.CERT_REQUIRED
     # As in curl, any certificate in the roots is trusted, and the ciphers are OpenSSL's instead of Python's.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_ciphers("DEFAULT")
-    if alpn:
-        context.set_alpn_protocols(list(alpn))
+    if wanted.alpn:
+        context.set_alpn_protocols(list(wanted.alpn))
+    if wanted.versions:
+        with warnings.catch_warnings(action="ignore"):  # users test that servers refuse deprecated versions
+            context.minimum_version = TLS_VERSIONS[min(wanted.versions)]
+            context.maximum_version = TLS_VERSIONS[max(wanted.versions)]
+        if context.minimum_version < ssl.TLSVersion.TLSv1_2:
+            context.set_ciphers("DEFAULT:@SECLEVEL=0")  # higher levels forbid the signatures of these versions
     return context
 
 
@@ -117,18 +143,34 @@ def _load_roots(context: ssl.SSLContext, verify: str, roots: str) -> None:
         context.load_default_certs()
 
 
-def _load_identity(context: ssl.SSLContext, identity: MeshCertificate) -> None:
-    if sys.platform != "linux":  # only agents in clusters get mesh certificates
-        raise ProbeFailed("no_identity", "mesh certificates need Linux, which can load a key without a file on disk")
-    if hasattr(os, "memfd_create"):
-        descriptor = os.memfd_create("identity", os.MFD_CLOEXEC)
-    else:  # Python was built for an old C library, as on conda-forge
-        descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - the file has no name
+def _load_client(context: ssl.SSLContext, certificate: str, key: str) -> None:
     try:
-        os.write(descriptor, f"{identity.certificate}\n{identity.key}".encode())
-        context.load_cert_chain(f"/proc/self/fd/{descriptor}", password=_reject_password)
+        _load_pair(context, certificate, key)
+    except (OSError, ValueError):
+        text = "the client certificate and its key don't belong together, or are not unencrypted PEM"
+        raise ProbeFailed(NO_CREDENTIALS, text) from None
+
+
+def _load_pair(context: ssl.SSLContext, certificate: str, key: str) -> None:
+    with _hold_in_memory(certificate) as certificate_path, _hold_in_memory(key) as key_path:
+        context.load_cert_chain(certificate_path, key_path, password=_reject_password)
+
+
+@contextmanager
+def _hold_in_memory(text: str) -> Iterator[str]:
+    """Yield a path from which OpenSSL can read a text once."""
+    if sys.platform == "linux" and hasattr(os, "memfd_create"):  # conda-forge's Python lacks it
+        reader = os.memfd_create("identity", os.MFD_CLOEXEC)
+        writer = os.dup(reader)
+    else:
+        reader, writer = os.pipe()
+        os.set_blocking(writer, False)  # a pipe holds at least 16 KiB, and a larger text raises OSError
+    try:
+        with os.fdopen(writer, "wb") as file:
+            file.write(f"{text}\n".encode())
+        yield f"/proc/self/fd/{reader}" if sys.platform == "linux" else f"/dev/fd/{reader}"
     finally:
-        os.close(descriptor)
+        os.close(reader)
 
 
 def _reject_password() -> str:

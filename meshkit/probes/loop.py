@@ -15,7 +15,7 @@ from typing import Any
 
 from meshkit.pods.inside.log import log_bug
 from meshkit.probes import poller
-from meshkit.probes.reasons import SPARED, ProbeFailed, format_one_line, get_errno_reason
+from meshkit.probes.reasons import SPARED, ProbeFailed, describe_failure, format_one_line, get_errno_reason
 from meshkit.probes.sample import Sample
 
 READ = poller.READ_ONCE
@@ -46,10 +46,21 @@ Steps = Generator[Wait, Any, None]
 ITEMS_PER_TURN = 32
 """Number of frames or chunks that a mechanism handles before other probes run. This takes about a millisecond."""
 
+FIRST_POLL_S = 0.001
+LAST_POLL_S = 0.05
+
 
 def wait_for_next_turn() -> Wait:
     """Return a wait that lets other tasks run first, so that one busy target can't block the loop."""
     return WAIT_FOR_KEY, object(), monotonic()
+
+
+def wait_until(is_done: Callable[[], bool]) -> Steps:
+    """Wait for the work of a thread or another task. The pauses grow, so that many waiting probes cost little."""
+    pause_s = FIRST_POLL_S
+    while not is_done():
+        yield WAIT_FOR_KEY, object(), monotonic() + pause_s
+        pause_s = min(1.5 * pause_s, LAST_POLL_S)
 
 
 class Expired(Exception):  # noqa: N818, an observation
@@ -78,7 +89,7 @@ class Loop:
         self._poller = poller.Poller()
         self._waiting: dict[int, Task] = {}
         self._by_key: dict[Any, Task] = {}
-        self._handlers: dict[int, Callable[[], None]] = {}
+        self._handlers: dict[int, Callable[[], object]] = {}
         self._timers: list[tuple[float, int, int, Task]] = []
         self._count = 0
         self._events_after = self._last_poll = self._expire_until = monotonic()
@@ -115,10 +126,10 @@ class Loop:
         self.in_background += 1
         self.spawn(steps, record, deadline, end)
 
-    def listen(self, descriptor: int, handler: Callable[[], None]) -> None:
-        """Call ``handler`` whenever a shared descriptor is readable. The handler must read all data."""
+    def listen(self, descriptor: int, handler: Callable[[], object], events: int = poller.READ_ALWAYS) -> None:
+        """Call ``handler`` whenever a descriptor is ready. The handler must read all data, or stop listening."""
         self._handlers[descriptor] = handler
-        self._poller.register(descriptor, poller.READ_ALWAYS)
+        self._poller.register(descriptor, events)
 
     def stop_listening(self, descriptor: int) -> None:
         """Stop calling the descriptor's handler. Call this method before you close the descriptor."""
@@ -190,7 +201,9 @@ class Loop:
             self._end(task, task.record.reason, task.record.detail)
             return
         except Exception as failure:  # noqa: BLE001, a target's answer must never end the agent
-            reason, detail = _explain_failure(failure, task.record.phase)
+            reason, detail = explain_failure(failure, task.record.phase)
+            if task.record.address:
+                detail = f"{describe_failure(reason, detail)} (address {task.record.address})"
         else:  # the mechanism ignored its deadline, which is a bug
             reason = f"timeout_{task.record.phase}"
             detail = ""
@@ -246,7 +259,7 @@ class Loop:
             task.done(record)
 
 
-def _explain_failure(failure: Exception, phase: str) -> tuple[str, str]:
+def explain_failure(failure: Exception, phase: str) -> tuple[str, str]:
     """Return the reason and detail for an exception."""
     if isinstance(failure, Expired):
         return f"timeout_{phase}", ""

@@ -73,8 +73,8 @@ class NameResolver:
             os.close(self._wakeups)
             self._waker = -1
 
-    def resolve(self, record: Sample, host: str, port: int) -> Generator[Wait, Any, Address]:
-        """Return the address that getaddrinfo prefers (RFC 6724). Record the duration as phase ``resolve``."""
+    def resolve(self, record: Sample, host: str, port: int) -> Generator[Wait, Any, list[Address]]:
+        """Return the addresses in the order of getaddrinfo (RFC 6724). Record the duration as phase ``resolve``."""
         record.enter("resolve")
         key = object()
         self._start_lookup(host, key)
@@ -92,9 +92,7 @@ class NameResolver:
         if not found:
             raise ProbeFailed("name_no_data", format_one_line(f"{host} has no address"))
         record.leave()
-        family = found[0][0]
-        (address, _, *rest) = found[0][4]
-        return family, (address, port, *rest)
+        return list(dict.fromkeys((family, (address[0], port, *address[2:])) for family, *_, address in found))
 
     def _start_lookup(self, host: str, key: object) -> None:
         waiting = self._waiting.get(host)

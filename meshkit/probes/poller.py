@@ -48,8 +48,10 @@ if sys.platform == "linux":
     READ_ONCE = select.EPOLLIN | select.EPOLLONESHOT
     WRITE_ONCE = select.EPOLLOUT | select.EPOLLONESHOT
     READ_ALWAYS = select.EPOLLIN | select.EPOLLERR
+    WRITE_ALWAYS = select.EPOLLOUT
 else:
     Poller = PortablePoller
     READ_ONCE = selectors.EVENT_READ | PortablePoller.ONE_SHOT
     WRITE_ONCE = selectors.EVENT_WRITE | PortablePoller.ONE_SHOT
     READ_ALWAYS = selectors.EVENT_READ
+    WRITE_ALWAYS = selectors.EVENT_WRITE

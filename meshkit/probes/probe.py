@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field
 from typing import Any, ClassVar, Protocol
 
-from meshkit.probes import mechanisms
+from meshkit.pods.inside.prometheus import Labels
+from meshkit.probes import mechanisms, target_json
+from meshkit.probes.labels import parse_labels
 from meshkit.probes.loop import Steps
 from meshkit.probes.sample import Sample
+from meshkit.probes.secret_references import SecretReference
 
 DEFAULT_TIMEOUT_S = 3.0
 DEFAULT_INTERVAL_S = 10.0
@@ -20,8 +23,18 @@ MAX_S = 7 * 86400.0
 PEERS = "other nodes"
 """The destination of a node's probes to the agents of its own cluster."""
 
-OPTIONAL_FIELDS = frozenset({"matches", "redirects"})
+MAX_RETRIES = 5
+RETRY_PAUSE_S = 0.2
+
+NEW_FIELDS = frozenset({"auth", "checks", "client", "rcodes", "route", "starttls", "steps", "tls_versions"})
+OPTIONAL_FIELDS = NEW_FIELDS | {"matches", "redirects"}
 """Fields of targets that some released agents refuse. JSON contains them only if they are set."""
+
+USUAL_REDIRECTS = "usual_redirects"
+"""The key for an HTTP target without a number of redirects. It is outside the target, where released agents ignore it.
+
+Stored probes without this key follow no redirects, as when they were scheduled.
+"""
 
 
 class ProbeTarget(Protocol):
@@ -68,10 +81,23 @@ class Probe:
     interval_s: float = DEFAULT_INTERVAL_S
     timeout_s: float = DEFAULT_TIMEOUT_S
     expect: tuple[str, ...] = field(default=())
+    retries: int = 0
+    labels: Labels = ()
+
+    @property
+    def longest_s(self) -> float:
+        """The seconds that the probe can take with all retries."""
+        return get_longest_s(self.timeout_s, self.retries)
 
     def as_json(self) -> dict[str, Any]:
         """Return the probe as a JSON object."""
-        target = asdict(self.target)  # type: ignore[call-overload]
+        names = target_json.get_field_types(mechanisms.get_target_class(self.target.mechanism))
+        target = {name: target_json.dump(getattr(self.target, name)) for name in names}
+        optional = {
+            "retries": self.retries,
+            "labels": dict(self.labels),
+            USUAL_REDIRECTS: target.get("redirects", 0) is None,
+        }
         return {
             "id": self.id,
             "series": asdict(self.series),
@@ -80,7 +106,27 @@ class Probe:
             "interval_s": self.interval_s,
             "timeout_s": self.timeout_s,
             "expect": list(self.expect),
+            **{key: value for key, value in optional.items() if value},
         }
+
+
+def get_longest_s(timeout_s: float, retries: int) -> float:
+    """Return the seconds that a probe can take with all retries."""
+    return timeout_s + retries * (RETRY_PAUSE_S + timeout_s)
+
+
+def list_references(probes: Iterable[Probe]) -> frozenset[SecretReference]:
+    """Return the secrets that probes need."""
+    return frozenset(reference for probe in probes for _, reference in target_json.find_references(probe.target))
+
+
+def group_labels(probes: Iterable[Probe]) -> dict[Series, Labels]:
+    """Return the user's labels of each series that has any. If entries share a series, the first value counts."""
+    found: dict[Series, dict[str, str]] = {}
+    for probe in probes:
+        for name, value in probe.labels:
+            found.setdefault(probe.series, {}).setdefault(name, value)
+    return {series: tuple(labels.items()) for series, labels in found.items()}
 
 
 def group_expectations(probes: Iterable[Probe]) -> dict[Series, tuple[str, ...]]:
@@ -100,10 +146,12 @@ def parse_probe(data: Mapping[str, Any]) -> Probe:
             return Probe(
                 id=name,
                 series=Series(**{key: _text(value, key) for key, value in data["series"].items()}),
-                target=_target(data["mechanism"], data["target"]),
+                target=create_target(data["mechanism"], data["target"], follows=bool(data.get(USUAL_REDIRECTS))),
                 interval_s=_seconds(data["interval_s"], "interval_s"),
                 timeout_s=_seconds(data["timeout_s"], "timeout_s"),
                 expect=tuple(_text(entry, "expect") for entry in data["expect"]),
+                retries=_retries(data.get("retries", 0)),
+                labels=parse_labels(data.get("labels", {})),
             )
         except ValueError as error:
             raise ValueError(f"{name}: {error}") from error
@@ -113,15 +161,17 @@ def parse_probe(data: Mapping[str, Any]) -> Probe:
         raise ValueError(f"invalid probe: {error}") from error
 
 
-def _target(mechanism: str, values: Mapping[str, Any]) -> ProbeTarget:
-    kind = mechanisms.get_target_class(mechanism)
-    unknown = sorted(set(values) - {f.name for f in fields(kind)})
-    if unknown:
-        raise ValueError(f"unknown field of {mechanism}: {', '.join(unknown)}")
-    target: ProbeTarget = kind(
-        **{key: tuple(value) if isinstance(value, list) else value for key, value in values.items()}
-    )
+def create_target(mechanism: str, values: Mapping[str, Any], *, follows: bool = True) -> ProbeTarget:
+    """Create a mechanism's target, or raise ValueError. ``follows`` is whether HTTP follows redirects by default."""
+    usual = {"redirects": None} if follows and mechanism == "http" else {}
+    target: ProbeTarget = target_json.load(mechanisms.get_target_class(mechanism), {**usual, **values})
     return target
+
+
+def _retries(value: Any) -> int:
+    if value not in range(MAX_RETRIES + 1):
+        raise ValueError(f"retries is not a number from 0 to {MAX_RETRIES}")
+    return int(value)
 
 
 def _text(value: Any, key: str) -> str:

@@ -6,14 +6,20 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from meshkit.probes.labels import parse_labels
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, Series
+from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, Series, create_target
+from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.target_json import find_references
 
 LAYER_PROBES = "layers"
 SERVICE = "service"
 LOCAL = "local"
 """Source name for the machine that runs meshkit."""
+
+OPTIONAL_KEYS = ("by", "retries", "labels")
+"""Keys of an entry that older versions refuse. JSON contains them only if they are set."""
 
 CRON_JOB_FROM_S = 300.0
 """Minimum interval in seconds of probes in a CronJob.
@@ -52,10 +58,24 @@ class ProbeSpec:
     """Expectations in the syntax of ``expect``."""
     by: str = ""
     """``node`` or ``zone`` if the entry runs from every node, with results for each node or zone."""
+    retries: int = 0
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+    def create_target(self) -> ProbeTarget:
+        """Return the target of an entry whose kind is a mechanism."""
+        return create_target(self.kind, self.target)
+
+    def find_references(self) -> dict[tuple[str, ...], SecretReference]:
+        """Return the references to secrets by their keys within the target."""
+        return {} if self.kind in (LAYER_PROBES, SERVICE) else dict(find_references(self.create_target()))
+
+    def is_for(self, cluster: str) -> bool:
+        """Return whether the entry runs in a cluster."""
+        return not self.sources or cluster in self.sources
 
     def is_for_nodes(self, cluster: str) -> bool:
         """Return whether the entry runs from the nodes of a cluster."""
-        return bool(self.by) and (not self.sources or cluster in self.sources)
+        return bool(self.by) and self.is_for(cluster)
 
     def get_series(self, source: str) -> Series:
         """Return the series of an entry whose kind is a mechanism."""
@@ -70,7 +90,14 @@ class ProbeSpec:
         """Return one of this entry's probes. Its ID starts with the entry's name and a slash."""
         name = f"{self.name}/{series.source}/{series.destination}/{series.service}/{series.probe}"
         return Probe(
-            id=name, series=series, target=target, interval_s=self.every_s, timeout_s=self.timeout_s, expect=self.expect
+            id=name,
+            series=series,
+            target=target,
+            interval_s=self.every_s,
+            timeout_s=self.timeout_s,
+            expect=self.expect,
+            retries=self.retries,
+            labels=parse_labels(self.labels),
         )
 
 
@@ -84,4 +111,4 @@ class ScheduleSpec:
 
     def has_source(self, cluster: str) -> bool:
         """Return whether an entry runs in a cluster."""
-        return any(not each.sources or cluster in each.sources for each in self.entries)
+        return any(each.is_for(cluster) for each in self.entries)

@@ -12,8 +12,9 @@ from meshkit.redaction.messages import redact, shorten
 
 OK = "ok"
 WRONG_RECORDS = "dns_answer"
+NO_CREDENTIALS = "no_credentials"
 SPARED = "spared"
-"""Ends a probe without a sample, because another connection could get the prober's address blocked."""
+"""Ends a probe without a sample, because it could get the prober's address blocked, or its secrets are loading."""
 
 EXAMINED_BYTES = 512
 """How much of an invalid response is searched for secrets. A longer search would delay other probes."""
@@ -30,6 +31,7 @@ REASONS = {
     "prohibited": "a firewall or a routing rule rejected the packet",
     "timeout_resolve": "name resolution timed out",
     "timeout_connect": "the connection attempt timed out",
+    "timeout_proxy": "the HTTP proxy did not connect to the target in time",
     "timeout_tls": "the TLS handshake timed out",
     "timeout_write": "sending the request timed out",
     "timeout_processing": "the target accepted the connection but did not answer in time",
@@ -52,15 +54,21 @@ REASONS = {
     "tls_alert": "the target rejected the TLS connection",
     "tls_garbage": "the target did not return valid TLS",
     "tls_alpn": "the target supports none of the offered protocols",
+    "tls_missing": "the target did not offer or use TLS",
     "denied": "the mesh denied the request; check the intentions",
     "http_status": "the target returned an unexpected HTTP status",
     "http_garbage": "the target did not return valid HTTP",
     "http_too_large": "the response is larger than the limit",
     "http_body": "the body does not have the expected content",
-    "http_redirects": "the target redirected the request too often",
+    "http_header": "a header does not have the expected value",
+    "http_redirects": "the target redirected the request too often, or to a URL that the probe must not request",
     "grpc_not_serving": "the gRPC health check reports that the service is not serving",
     "grpc_status": "the gRPC call failed",
     "reply_garbage": "the reply is not the echo of the request",
+    "reply_unexpected": "the target did not send the expected reply",
+    "proxy_failed": "the HTTP proxy is unreachable or refused the probe's login",
+    "oauth_failed": "the OAuth2 server did not issue a token",
+    NO_CREDENTIALS: "a secret of the probe is missing or invalid",
     "server_error": "the server refused the client with an error of its own",
     "wrong_protocol": "the target speaks another protocol than the probe",
     "no_identity": "the prober has no usable mesh certificate",
@@ -75,6 +83,10 @@ REASONS = {
 PROBER_FAULTS = frozenset({"no_identity", "not_permitted", "no_ports", "no_files", "no_memory", "internal"})
 """Problems of the prober or its machine, which are independent of the target."""
 
+MISSING_LOGINS = frozenset({NO_CREDENTIALS, "oauth_failed"})
+UNTESTED = MISSING_LOGINS | {"proxy_failed"}
+"""Reasons that end a probe before it tests its target. They count as failures, so that no target looks healthy."""
+
 MTU_BLACK_HOLE = "larger packets are dropped without an ICMP error"
 """Text in the results of path probes that find an MTU black hole. ``meshkit trace`` searches for this text."""
 
@@ -85,7 +97,7 @@ WRONG_ANSWERS = frozenset(
     reason
     for reason in REASONS
     if reason.startswith(("http_", "grpc_", "tls_"))
-    or reason in {"denied", "reply_garbage", "server_error", "wrong_protocol"}
+    or reason in {"denied", "reply_garbage", "reply_unexpected", "server_error", "wrong_protocol"}
 )
 """Reasons that prove that the target, or a proxy in front of it, is reachable."""
 
@@ -152,3 +164,8 @@ def quote_start(data: bytes | bytearray, limit: int) -> str:
     """Return the first bytes of a response as a Python literal, without secrets."""
     examined = data[:EXAMINED_BYTES]
     return repr(shorten(examined.decode("latin-1"), limit).encode("latin-1"))
+
+
+def describe_failure(reason: str, detail: str) -> str:
+    """Return a failure's detail, or else the meaning of its reason."""
+    return detail or REASONS.get(reason, reason)

@@ -22,7 +22,8 @@ class Sample:
     ``late_s`` is the delay of the start. ``rtt_s`` is one round trip or None. ``retransmits`` counts packets
     that TCP sent again. ``certificate`` is the validity of the first certificate to expire, in Unix seconds.
     ``answers`` are DNS records or the hops of a path. ``phase`` is the current phase, which began at ``phase_began``
-    (monotonic time). ``timeout_s`` is the time that the probe may take.
+    (monotonic time). ``timeout_s`` is the time that the probe may take. In a successful sample, ``detail`` describes an
+    address or an attempt that has failed.
     """
 
     reason: str = OK
@@ -38,6 +39,13 @@ class Sample:
     phase: str = ""
     phase_began: float = 0.0
     timeout_s: float = 3.0
+    address: str = ""
+    """The address in use, if the name has several."""
+    certificates: tuple[tuple[float, float], ...] = ()
+    """The validity for each TLS connection of the probe."""
+    has_sent_secret: bool = False
+    earlier_s: float = 0.0
+    """The time that earlier attempts of the probe took."""
 
     @property
     def ok(self) -> bool:
@@ -52,7 +60,7 @@ class Sample:
     @property
     def age_s(self) -> float:
         """Seconds since the start, including the phase in which the probe has failed."""
-        return self.total_s + (monotonic() - self.phase_began if self.phase else 0.0)
+        return self.earlier_s + self.total_s + (monotonic() - self.phase_began if self.phase else 0.0)
 
     def enter(self, phase: str) -> None:
         """End the current phase and start another. If a phase occurs several times, its durations are added up."""
@@ -65,6 +73,16 @@ class Sample:
     def leave(self) -> None:
         """End the current phase."""
         self.enter("")
+
+    def add_certificate(self, validity: tuple[float, float] | None) -> None:
+        """Store the validity of a connection's certificates, without hiding an earlier one that expires sooner."""
+        if validity:
+            self.certificates += (validity,)
+            self.certificate = min(self.certificates, key=lambda each: each[1])
+
+    def quote(self, text: str) -> str:
+        """Return a target's text for a result, unless the target can have echoed a secret in any encoding."""
+        return "<hidden>" if self.has_sent_secret and text else text
 
     def set_round_trip(self, rtt_s: float, source: Clock, error_s: float) -> None:
         """Store a round-trip time, unless it is 0 or less."""

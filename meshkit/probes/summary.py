@@ -23,7 +23,7 @@ class Summary:
     ``rtt`` is the round-trip time and ``total`` the sum of all phases. ``phases`` maps names to (sum,
     count). ``resent`` counts samples that succeeded after TCP sent a packet again. ``certificate`` is the validity
     of the first certificate in the chain to expire. ``fault`` is the last error message, and ``answers`` is the last
-    answer.
+    answer. If no sample has failed, ``fault`` can describe a failed address or attempt.
     """
 
     series: Series
@@ -64,6 +64,8 @@ class Summary:
             self.fault = sample.detail
             self.last_latency_s = None
             return
+        if sample.detail and not self.failed:
+            self.fault = sample.detail
         self.resent += sample.retransmits > 0
         if (total_s := sample.total_s) > 0:
             self.total.add(total_s)
@@ -96,7 +98,8 @@ class Summary:
         elif other.answers and (other.answers != self.answers or other.shared_answers is not None):
             self.shared_answers = self.constant_answers & other.constant_answers
         self.answers = newer.answers or self.answers or other.answers
-        self.fault = newer.fault or self.fault or other.fault
+        candidates = [each for each in (newer, self, other) if each.failed] or [newer, self, other]
+        self.fault = next((each.fault for each in candidates if each.fault), "")
         self.rtt_source = newer.rtt_source or self.rtt_source or other.rtt_source
         self.begin = min(self.begin, other.begin)
         self.width_s = end - self.begin

@@ -7,7 +7,7 @@ The library h11 would slow probes down, which scripts/bench-http-parser measures
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
 HEAD_LIMIT = 300 << 10
@@ -50,11 +50,12 @@ class InvalidResponseError(Exception):
 
 
 class Head(NamedTuple):
-    """A response's status and its headers, with lowercase names. ``raw`` has the lines as the server sent them."""
+    """A response's status and its headers, with lowercase names. ``raw`` and ``fields`` are as the server sent them."""
 
     status: int
     headers: Headers
     raw: bytes
+    fields: Sequence[tuple[str, str]]
 
 
 class ResponseParser:
@@ -78,6 +79,11 @@ class ResponseParser:
         self._searched = 0
         self._interim = 0
         self._head: Head | None = None
+
+    @property
+    def unread(self) -> int:
+        """The number of received bytes that the parser hasn't returned."""
+        return len(self._buffer)
 
     def add_received(self, data: bytes) -> None:
         """Add data. No bytes mean that the server has closed, which raises EOFError unless it ends the body."""
@@ -233,11 +239,12 @@ def _parse_head(raw: bytes) -> Head:
     status = parse_status(raw)
     if not status:
         raise InvalidResponseError("invalid status line", raw)
-    return Head(status, _parse_fields(raw), raw)
+    fields = _parse_fields(raw)
+    return Head(status, merge_headers(fields), raw, fields)
 
 
-def _parse_fields(raw: bytes) -> Headers:
-    """Parse the lines after the first one."""
+def _parse_fields(raw: bytes) -> list[tuple[str, str]]:
+    """Return the name and the value of each line after the first one."""
     text = raw.decode("latin-1")
     if "\n " in text or "\n\t" in text:  # much faster than the pattern
         text = _FOLD.sub(" ", text)
@@ -247,7 +254,7 @@ def _parse_fields(raw: bytes) -> Headers:
         if not colon:
             raise InvalidResponseError("a header has no colon")
         fields.append((name, value.strip(" \t\r")))
-    return merge_headers(fields)
+    return fields
 
 
 def _parse_length(value: str) -> int:

@@ -7,11 +7,12 @@ import resource
 import sys
 import time
 from collections import Counter
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 from meshkit.probes.engine import Engine
-from meshkit.probes.mechanisms import get_target_class
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe, Series, create_target, list_references
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
 
@@ -23,13 +24,17 @@ MARGIN_S = 0.001
 def main() -> None:
     """Run the probes that standard input describes."""
     wanted = json.load(sys.stdin)
-    target = get_target_class(wanted["mechanism"])
+    target = partial(create_target, wanted["mechanism"])
     series = Series("here", "there", "bench", wanted["mechanism"])
     probes = [
-        Probe(str(place), series, target(**values), wanted["interval_s"], wanted["timeout_s"])
+        Probe(str(place), series, target(values), wanted["interval_s"], wanted["timeout_s"])
         for place, values in enumerate(wanted["targets"])
     ]
     resources = ProbeResources()
+    resources.secrets.readings = {
+        str(each): {"value": Path(wanted["folder"], each.file).read_text(encoding="ascii")}
+        for each in list_references(probes)
+    }
     reasons = Counter[str]()
     rows = list[tuple[int, float, float | None, float]]()
     delays = list[float]()

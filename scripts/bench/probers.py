@@ -14,13 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from bench import https_server
 from bench.ground import OTHER_CORE, PARTS, PROBER_CORE, Ground, cpu_s, end
 from meshkit.errors import MeshkitError
 from meshkit.events import Observer, ignore
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 
-PORTS = {"tcp": 7001, "http": 7002, "udp": 7003}
+PORTS = {"tcp": 7001, "http": 7002, "udp": 7003, "https": https_server.PORT}
 BLACKBOX_PORT = 9215
 CLOUDPROBER_PORT = 9313
 TOOLS = (
@@ -39,6 +40,13 @@ modules:
   tcp: {prober: tcp, timeout: 2s, tcp: {preferred_ip_protocol: ip4}}
   http: {prober: http, timeout: 2s, http: {preferred_ip_protocol: ip4}}
   icmp: {prober: icmp, timeout: 2s, icmp: {preferred_ip_protocol: ip4}}
+  https:
+    prober: http
+    timeout: 2s
+    http:
+      preferred_ip_protocol: ip4
+      authorization: {credentials_file: FOLDER/token}
+      tls_config: {ca_file: FOLDER/ca.pem, server_name: NAME}
 """
 
 
@@ -86,6 +94,9 @@ def loopback(count: int) -> list[str]:
 
 def target(mechanism: str, host: str) -> dict[str, Any]:
     """Return a target in the form that meshkit's engine expects."""
+    if mechanism == "https":
+        secure = {"server_name": https_server.NAME, "roots": {"file": "ca.pem"}, "auth": {"bearer": {"file": "token"}}}
+        return {"url": f"https://{host}:{PORTS['https']}/", **secure}
     if mechanism == "http":
         return {"url": f"http://{host}:{PORTS['http']}/"}
     return {"host": host, "port": PORTS[mechanism]} if mechanism in PORTS else {"host": host}
@@ -109,6 +120,8 @@ def meshkit(ground: Ground, load: Load) -> Score:
     targets = [target(load.mechanism, host) for host in load.hosts]
     wanted = {"mechanism": load.mechanism, "targets": targets, "interval_s": load.interval_s,
               "timeout_s": TIMEOUT_S, "for_s": load.seconds}  # fmt: skip
+    if load.mechanism == "https":
+        wanted |= {"mechanism": "http", "folder": str(ground.folder)}
     seen = drive(ground, wanted, core=PROBER_CORE)
     return Score(seen["ok"], sum(seen["reasons"].values()) - seen["ok"], seen["cpu_s"], seen["wall_s"])
 
@@ -129,7 +142,9 @@ def blackbox(ground: Ground, load: Load) -> Score:
 def start_blackbox(ground: Ground, namespace: str = "") -> subprocess.Popen[str]:
     """Start blackbox_exporter and wait until it responds."""
     config = ground.folder / "blackbox.yml"
-    config.write_text(MODULES, encoding="utf-8")
+    config.write_text(
+        MODULES.replace("NAME", https_server.NAME).replace("FOLDER", str(ground.folder)), encoding="utf-8"
+    )
     listen = f"--web.listen-address=127.0.0.1:{BLACKBOX_PORT}"
     argv = (build("blackbox_exporter"), f"--config.file={config}", listen, "--log.level=error")
     process = ground.start(*argv, core=PROBER_CORE, namespace=namespace)
@@ -141,7 +156,7 @@ def start_blackbox(ground: Ground, namespace: str = "") -> subprocess.Popen[str]
 def blackbox_url(mechanism: str, host: str) -> str:
     """Return the URL that makes blackbox_exporter send one probe."""
     address = f"{host}:{PORTS[mechanism]}" if mechanism in PORTS else host
-    address = f"http://{address}/" if mechanism == "http" else address
+    address = f"{mechanism}://{address}/" if mechanism in ("http", "https") else address
     return f"http://127.0.0.1:{BLACKBOX_PORT}/probe?module={mechanism}&target={address}"
 
 
@@ -167,11 +182,16 @@ def start_cloudprober(
     ground: Ground, load: Load, export_s: float, namespace: str = "", file: Path | None = None
 ) -> subprocess.Popen[str]:
     """Start cloudprober with one probe for all hosts."""
-    kinds = {"tcp": "TCP", "http": "HTTP", "udp": "UDP", "icmp": "PING"}
+    kinds = {"tcp": "TCP", "http": "HTTP", "https": "HTTP", "udp": "UDP", "icmp": "PING"}
     interval_ms = max(1, round(load.interval_s * 1000))
     options = {"icmp": "ping_probe { packets_per_probe: 1 }", "udp": f"udp_probe {{ port: {PORTS['udp']} }}"}
     port = PORTS.get(load.mechanism)
     options |= {name: f"{name}_probe {{ port: {port} }}" for name in ("tcp", "http")}
+    options["https"] = f"""http_probe {{
+    scheme: HTTPS port: {port}
+    header {{ key: "Authorization" value: "Bearer {https_server.TOKEN}" }}
+    tls_config {{ ca_cert_file: "{ground.folder}/ca.pem" server_name: "{https_server.NAME}" }}
+  }}"""
     surfacer = f'surfacer {{ type: FILE file_surfacer {{ file_path: "{file}" }} }}' if file else ""
     config = ground.folder / "cloudprober.cfg"
     config.write_text(

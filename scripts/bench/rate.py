@@ -17,8 +17,12 @@ from bench.ground import Ground
 from bench.probers import Load, Score
 
 TARGETS = 500
-RATES = {"tcp": (2_000, 4_000, 6_000, 8_000, 10_000, 40_000), "http": (1_000, 2_500, 4_000, 20_000)}
-QUICK = {"tcp": (4_000,), "http": (2_500,)}
+RATES = {
+    "tcp": (2_000, 4_000, 6_000, 8_000, 10_000, 40_000),
+    "http": (1_000, 2_500, 4_000, 20_000),
+    "https": (200, 400, 600),
+}
+QUICK = {"tcp": (4_000,), "http": (2_500,), "https": (300,)}
 """Requested probes per second for each mechanism."""
 
 MAX_FAILED = 0.01

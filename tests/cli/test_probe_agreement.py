@@ -22,7 +22,7 @@ from meshkit.probes import expect
 from meshkit.probes.agent.live_results import LiveResults
 from meshkit.probes.agent.run import Collector
 from meshkit.probes.agent.schedule import create_schedule
-from meshkit.probes.control.runs import create_report
+from meshkit.probes.control.run_reports import create_report
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe, Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import sys
 from typing import Any
 
 from meshkit.probes.engine import Engine
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe, Series, create_target, parse_probe
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
 
@@ -35,3 +36,21 @@ def observe(target: Any, *, timeout_s: float = 5.0, resources: ProbeResources | 
             used.close()
     assert len(samples) == 1
     return samples[0]
+
+
+class Prober:
+    """Runs targets as in probes.yaml, one after the other. ``{"env": NAME}`` refers to a secret of ``set_secrets``."""
+
+    def __init__(self, resources):
+        self.resources = resources
+
+    def set_secrets(self, **values):
+        self.resources.secrets.readings = {f"variable {name}": {"value": value} for name, value in values.items()}
+
+    def run(self, mechanism, *, timeout_s=10.0, retries=0, expect=(), **values):
+        probe = Probe("test", SERIES, create_target(mechanism, values), 1.0, timeout_s, expect, retries)
+        assert parse_probe(json.loads(json.dumps(probe.as_json()))) == probe
+        samples = []
+        Engine(self.resources, lambda _, sample: samples.append(sample)).run([probe], count=1)
+        (sample,) = samples
+        return sample

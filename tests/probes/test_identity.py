@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from linux_only import needs_linux
-from meshkit.probes.identity import MeshCertificate, TlsContexts
+from meshkit.probes.identity import ContextOptions, MeshCertificate, TlsContexts
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed
@@ -38,7 +38,7 @@ def _write(folder: Path, identity: MeshCertificate) -> None:
 
 
 def _mesh(contexts: TlsContexts) -> object:
-    return contexts.context("mesh", "", "mesh", ())
+    return contexts.context(ContextOptions("mesh", "mesh"))
 
 
 def test_context_uses_certificate_and_roots_of_directory(ca: Authority, tmp_path: Path) -> None:
@@ -123,14 +123,14 @@ def test_identity_in_memory_does_not_leak_key(ca: Authority, tmp_path: Path) -> 
     identity = ca.identity(SPIFFE)
     assert identity.key not in repr(identity)
     assert "PRIVATE" not in repr(identity)
-    TlsContexts(tmp_path, {"web": identity}).context("mesh", "", "web", ())
+    TlsContexts(tmp_path, {"web": identity}).context(ContextOptions("mesh", "web"))
     assert list(tmp_path.iterdir()) == []
 
 
 def test_missing_identity_is_reported(tmp_path: Path) -> None:
     for contexts, name in ((TlsContexts(tmp_path, {}), "web"), (TlsContexts(None, {}), "mesh")):
         with pytest.raises(ProbeFailed) as refusal:
-            contexts.context("none", "", name, ())
+            contexts.context(ContextOptions("none", name))
         assert refusal.value.reason == "no_identity"
 
 
@@ -140,4 +140,4 @@ def test_identity_loads_without_memfd(tmp_path: Path, monkeypatch: pytest.Monkey
     certificate, key = (Path(file).read_text() for file in authority.leaf().files(tmp_path))
     contexts = TlsContexts(None, {"web": MeshCertificate(certificate, key, authority.root)})
 
-    assert contexts.context("mesh", "", "web", ()).get_ca_certs()
+    assert contexts.context(ContextOptions("mesh", "web")).get_ca_certs()

@@ -11,13 +11,15 @@ component: job
 release: {{ .Release.Name }}
 {{- end }}
 
-{{/* The configuration for "agent.zip job": (dict "job" ENTRY "root" $). */}}
+{{/* The configuration for "agent.zip job", from an entry of jobs. */}}
 {{- define "schedule.job" -}}
-{{- $values := .root.Values -}}
+{{- dict "format" 1 "probes" .probes "count" (int .count) | toJson }}
+{{- end }}
+
+{{/* The jobs' tokens and the servers that get them. They are in the pod's spec, out of reach of a ConfigMap's editors. */}}
+{{- define "schedule.access" -}}
+{{- $values := .Values -}}
 {{- $config := dict
-  "format" 1
-  "probes" .job.probes
-  "count" (int .job.count)
   "identity" (dict
     "server" (printf "https://%s-server-api:8501" $values.consulName)
     "server_name" (printf "server.%s.consul" $values.source)
@@ -26,7 +28,7 @@ release: {{ .Release.Name }}
     "service" $values.service
     "directory" "/identity")
   "kubernetes" (dict
-    "namespace" .root.Release.Namespace
+    "namespace" .Release.Namespace
     "results" "mesh-probe-results"
     "segment_bytes" (int $values.segmentBytes)) -}}
 {{- ternary $config (omit $config "identity") $values.mesh | toJson }}

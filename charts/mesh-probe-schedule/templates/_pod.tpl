@@ -21,6 +21,7 @@ containers:
     image: {{ .root.Values.imagePython }}
     imagePullPolicy: {{ .root.Values.imagePullPolicy }}
     command: [python3, /agent/agent.zip, job, --config, /config/job.json, --name, {{ .job.name }}]
+    args: [--access, {{ include "schedule.access" .root | quote }}]
     securityContext:
       allowPrivilegeEscalation: false
       readOnlyRootFilesystem: true

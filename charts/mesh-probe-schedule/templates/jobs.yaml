@@ -11,7 +11,7 @@ metadata:
   labels: {{- include "schedule.labels" . | nindent 4 }}
 data:
   {{- range .Values.jobs }}
-  {{ .name }}.json: {{ include "schedule.job" (dict "root" $ "job" .) | quote }}
+  {{ .name }}.json: {{ include "schedule.job" . | quote }}
   {{- end }}
 ---
 apiVersion: v1
@@ -39,6 +39,12 @@ rules:
       - mesh-probe-results-job-{{ .name }}
       {{- end }}
     verbs: [get, update]
+  {{- with .Values.jobSecrets }}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ toJson . }}
+    verbs: [get]
+  {{- end }}
   {{- if .Values.mesh }}
   - apiGroups: [""]
     resources: [configmaps]

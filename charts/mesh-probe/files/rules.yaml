@@ -6,6 +6,7 @@
 # failures, because the long window of a new schedule contains few probes.
 # A page needs two failures. Agents of earlier versions lack the metrics after "unless", so their alerts still fire.
 # Consul renews its leaf certificates when 60% to 90% of their lifetime has passed (agent/leafcert/util.go).
+# Aggregation drops the labels of the schedule's entries, so these rules get them back through meshkit_*_labels.
 groups:
   - name: mesh-probe
     rules:
@@ -18,7 +19,9 @@ groups:
           description: "The target is up, so check the network path from {{ $labels.src_cluster }}."
       - alert: MeshProbeTargetDown
         expr: >-
-          max by (dst_cluster, service, probe) (meshkit_target_status{state="target down"}) == 1
+          (max by (dst_cluster, service, probe) (meshkit_target_status{state="target down"}) == 1)
+          * on (dst_cluster, service, probe) group_right ()
+          (group without (src_cluster, instance, pod) (meshkit_probe_labels) or on (dst_cluster, service, probe) group by (dst_cluster, service, probe) (meshkit_target_status))
         for: @down@
         labels: {severity: critical}
         annotations:
@@ -50,10 +53,12 @@ groups:
           description: "Its last two jobs stored no usable results. Check the events and logs of the pods with the labels app=mesh-probe,component=job."
       - alert: MeshProbeLoss
         expr: >-
-          sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@]))
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > @loss@
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > 1.5
-          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
+          * on (src_cluster, dst_cluster, service, probe) group_right ()
+          (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))
         for: @down@
         labels: {severity: warning}
         annotations:
@@ -61,12 +66,14 @@ groups:
           description: "The maximum is a share of @loss@ in @window@."
       - alert: MeshProbeBudgetFastBurn
         expr: >-
-          sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h]))
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h])) / (1 - @slo@ / 100) > 14.4
           and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m])) / (1 - @slo@ / 100) > 14.4
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h])) > 4.5
-          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
+          * on (src_cluster, dst_cluster, service, probe) group_right ()
+          (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))
         for: @down@
         labels: {severity: critical}
         annotations:
@@ -74,12 +81,14 @@ groups:
           description: "At the rate of the last 1h, the budget for @slo@% in 30 days lasts less than 50 hours."
       - alert: MeshProbeBudgetSlowBurn
         expr: >-
-          sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h]))
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h])) / (1 - @slo@ / 100) > 6
           and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m]))
           / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m])) / (1 - @slo@ / 100) > 6
           and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h])) > 4.5
-          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated
+          unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
+          * on (src_cluster, dst_cluster, service, probe) group_right ()
+          (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))
         for: @down@
         labels: {severity: warning}
         annotations:
@@ -87,7 +96,9 @@ groups:
           description: "At the rate of the last 6h, the budget for @slo@% in 30 days lasts less than 5 days."
       - alert: MeshProbeSlow
         expr: >-
-          histogram_quantile(0.99, sum by (src_cluster, dst_cluster, service, probe, le) (rate(meshkit_probe_rtt_seconds_bucket[@window@]))) > @latencySeconds@
+          (histogram_quantile(0.99, sum by (src_cluster, dst_cluster, service, probe, le) (rate(meshkit_probe_rtt_seconds_bucket[@window@]))) > @latencySeconds@)
+          * on (src_cluster, dst_cluster, service, probe) group_right ()
+          (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probe_rtt_seconds_bucket))
         for: @down@
         labels: {severity: warning}
         annotations:
@@ -131,14 +142,18 @@ groups:
           summary: "Prometheus gets no metrics from the mesh probe in {{ $labels.src_cluster }}"
           description: "Check that the agent is running, and that monitoring.namespaces contains the namespace of Prometheus."
       - alert: MeshProbeNodeFault
-        expr: max by (src_cluster, scope, culprit, target) (meshkit_node_fault_loss_ratio) > @loss@
+        expr: >-
+          max without (instance, pod) (meshkit_node_fault_loss_ratio and on (src_cluster, target) meshkit_node_labels) > @loss@
+          or on (src_cluster, target) max by (src_cluster, scope, culprit, target) (meshkit_node_fault_loss_ratio) > @loss@
         for: @down@
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.scope }} {{ $labels.culprit }} of {{ $labels.src_cluster }} loses {{ $value | humanizePercentage }} of the probes to {{ $labels.target }}"
           description: "To see the nodes and other possible explanations, run: meshkit probe results --by node"
       - alert: MeshProbeNodeExpectationUnmet
-        expr: count by (src_cluster, target, expectation) (meshkit_node_expectation_met == 0)
+        expr: >-
+          count without (instance, pod, src_zone, src_node) (meshkit_node_expectation_met == 0 and on (src_cluster, target) meshkit_node_labels)
+          or on (src_cluster, target) count by (src_cluster, target, expectation) (meshkit_node_expectation_met == 0)
         for: @down@
         labels: {severity: warning}
         annotations:

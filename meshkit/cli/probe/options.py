@@ -14,6 +14,9 @@ from meshkit.errors import UsageError
 
 Form = Literal["table", "json", "junit", "html", "csv"]
 Rate = Annotated[float | None, typer.Option(metavar="N", help="Probes of each kind per second, instead of --interval.")]
+Retries = Annotated[
+    int, typer.Option(metavar="N", help="Further attempts of a failed probe. A later success still counts as loss.")
+]
 Details = Annotated[bool, typer.Option("--details", help="Also show the table with all figures of each probe.")]
 
 
@@ -73,7 +76,10 @@ class Selection(DatacenterOptions):
         ),
     ] = ""
     target: Annotated[
-        list[str], typer.Option(metavar="KEY=VALUE", help="Field of the mechanism, such as port=5432. Repeatable.")
+        list[str],
+        typer.Option(
+            metavar="KEY=VALUE", help="Field of the mechanism, such as port=5432 or auth.bearer.env=TOKEN. Repeatable."
+        ),
     ] = field(default_factory=list)
     layers: Annotated[
         list[str],
@@ -116,6 +122,7 @@ class PaceOptions:
     ] = ""
     rate: Rate = None
     timeout: Annotated[str, typer.Option(metavar="TIME", help="Timeout of a probe (default: 3s).")] = ""
+    retries: Retries = 0
 
 
 @dataclass(frozen=True)

@@ -42,7 +42,11 @@ def run(
       meshkit probe run aks db.internal.example:5432 --count 100
       meshkit probe run aks db.internal.example:5432 --by node
       meshkit probe run aks postgres://app@db.internal.example/shop
-      meshkit probe run local https://shop.example/health --expect 'certificate > 33%'
+      meshkit probe run local https://shop.example/health --expect 'certificate > 14d'
+      meshkit probe run local https://shop.example/health --target 'checks={json: status, equals: up}'
+      meshkit probe run aks https://shop.example/orders --target auth.bearer.env=TOKEN
+      meshkit probe run aks https://shop.example --target route.proxy=http://proxy.example:3128
+      meshkit probe run aks mail.example:587 --mechanism tls --target starttls=smtp
       meshkit probe run local https://shop.example --expect 'certificate > 33%, loss<=100%'
       meshkit probe run --from aks --mechanism dns --target name=backend.service.consul --target type=SRV
       meshkit probe run aks 10.1.2.3 --mechanism path

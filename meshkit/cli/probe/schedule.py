@@ -90,6 +90,13 @@ def schedule(
           tcp: {host: db.internal.example, port: 5432}
           from: [eks]
           every: 5m
+        - name: shop
+          http:
+            url: https://shop.example/health
+            auth: {bearer: {secret: shop-probe, key: token}}
+            checks: [{json: status, equals: up}]
+          expect: certificate > 14d
+          labels: {team: payments}
       webhook:                       # optional: a message when an outage begins and ends
         url: {secret: probe-webhook, key: url}
         format: slack                # or alertmanager

@@ -15,11 +15,11 @@ from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.context import Context
 from meshkit.federation.mesh_request import Pair
 from meshkit.federation.probe_targets.targets import MeshPlan
+from meshkit.probes.control.run_reports import create_report
 from meshkit.probes.control.runs import (
     OnWindows,
     RunLength,
     collect_windows,
-    create_report,
     get_expectations,
     report_interruption,
 )

@@ -17,7 +17,6 @@ from meshkit.federation.context import Context, find_datacenter
 from meshkit.federation.mesh_request import Pair
 from meshkit.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
 from meshkit.model.federation import Datacenter
-from meshkit.probes import mechanisms
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.layers import MESH, NETWORK, RPC
 from meshkit.probes.mechanisms.echo import EchoTarget
@@ -87,7 +86,7 @@ class _Builder:
         elif entry.kind == SERVICE:
             self._add_service(entry, source)
         else:
-            self._add_probe(entry, entry.get_series(source), mechanisms.get_target_class(entry.kind)(**entry.target))
+            self._add_probe(entry, entry.get_series(source), entry.create_target())
 
     def _add_layers(self, entry: ProbeSpec, source: str) -> None:
         for there in self._find_destinations(entry, source):

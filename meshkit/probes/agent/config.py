@@ -90,13 +90,19 @@ UNUSED_JOB_KEYS = ("source", "federation")
 """Keys that a job's configuration has only in format 0."""
 
 
-def load_config(path: Path, kind: type[Any]) -> Any:
-    """Read a ``Config`` or ``JobConfig`` from a file. Raise MeshkitError if the file is invalid or too new."""
+def load_config(path: Path, kind: type[Any], access: str = "") -> Any:
+    """Read a ``Config`` or ``JobConfig`` from a file. Raise MeshkitError if the file is invalid or too new.
+
+    ``access`` is a JSON object that replaces the file's sections. They name tokens and the servers that get them, so
+    they must not come from the schedule's ConfigMaps.
+    """
     try:
         given = json.loads(path.read_bytes())
         formats.AGENT_CONFIG.check(given.pop("format", None), str(path))
         if kind is JobConfig:
             given = {key: value for key, value in given.items() if key not in UNUSED_JOB_KEYS}
+        if access:
+            given = {key: value for key, value in given.items() if key not in SECTIONS} | json.loads(access)
         return kind(**given | {name: section(**given[name]) for name, section in SECTIONS.items() if given.get(name)})
     except (OSError, ValueError, TypeError, AttributeError) as error:
         raise UsageError(format_one_line(f"can't read {path}: {error}")) from error

@@ -23,9 +23,9 @@ from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.expectations import ExpectationState
 from meshkit.probes.agent.expected_exposures import ExpectedExposures
 from meshkit.probes.agent.history import History
-from meshkit.probes.agent.job_results import JobSource
+from meshkit.probes.agent.job_results import JobSource, merge_labels
 from meshkit.probes.agent.live_results import LiveResults
-from meshkit.probes.agent.metrics import add_old_metrics
+from meshkit.probes.agent.metrics import add_old_metrics, add_user_labels
 from meshkit.probes.agent.open_window import OpenWindow
 from meshkit.probes.agent.outages.tasks import OFTEN_S, TICK_S, OutageTasks
 from meshkit.probes.agent.peer_results import PeerResults
@@ -33,6 +33,7 @@ from meshkit.probes.agent.periodic_tasks import PeriodicTask
 from meshkit.probes.agent.prober import Prober
 from meshkit.probes.agent.schedule import AddressSource, ProbeSchedule, ScheduleSource
 from meshkit.probes.probe import Series
+from meshkit.probes.secret_values import SecretReader
 from meshkit.probes.summary import Summary
 
 RETRY_S = 60.0
@@ -64,6 +65,7 @@ class AgentDaemon:
         self._source = ScheduleSource(api, settings.kubernetes.schedule, data)
         self._addresses = AddressSource(api, data)
         self._jobs = JobSource(settings.kubernetes, api)
+        self._secrets = SecretReader(api.read_secret, settings.kubernetes.schedule_s)
         self._start_probes(self._source.read_copy())
         self.tasks = self._create_tasks()
 
@@ -71,6 +73,7 @@ class AgentDaemon:
         settings = self.config
         work: dict[str, tuple[Callable[[], float], float]] = {
             "schedule": (self._read_schedule, settings.kubernetes.schedule_s),
+            "secrets": (self._read_secrets, RETRY_S),
             "jobs": (self._read_jobs, RETRY_S),
             "flush": (self._store_results, RETRY_S),
             "outages": (self._record_outages, OFTEN_S),
@@ -117,7 +120,7 @@ class AgentDaemon:
     def _start_prober(self) -> None:
         identity = self.config.identity.directory if self.config.identity else ""
         self._running = replace(self.schedule, probes=self.schedule.list_current(self._addresses.current))
-        self.prober = Prober(self._running, identity, partial(self._add_results, self.schedule))
+        self.prober = Prober(self._running, identity, self._secrets, partial(self._add_results, self.schedule))
         self.prober.start()
 
     def _follow_gateways(self) -> None:
@@ -146,6 +149,10 @@ class AgentDaemon:
                 self._start_probes(new)
             self.store.add(summaries)
         return self.config.kubernetes.schedule_s
+
+    def _read_secrets(self) -> float:
+        self._secrets.refresh(self.schedule.references)
+        return TICK_S
 
     def _read_jobs(self) -> float:
         jobs = self._jobs.read(time())
@@ -245,7 +252,8 @@ class AgentDaemon:
         scheduled = {(each.destination, each.service, each.probe) for each in self.schedule.series - refused}
         statuses = self._peer_results.evaluate(own, unhealthy, scheduled & own.keys())
         families += peer_results.families(self.config.source, statuses, unhealthy)
-        return list(add_old_metrics([*families, *self._get_agent_metrics()]))
+        labeled = add_user_labels(families, merge_labels(self.schedule, self.live.jobs))
+        return list(add_old_metrics([*labeled, *self._get_agent_metrics()]))
 
     def _get_agent_metrics(self) -> Iterator[MetricFamily]:
         """Yield metrics about the agent itself."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -92,9 +93,10 @@ class SeriesExpectations:
     def _find_first_miss(self, condition: Condition) -> float:
         parts = self._windows[condition.text].parts
         first = next((part for part in parts if not condition.evaluate(part)[0]), parts[0])
-        if condition.subject == expect.CERTIFICATE and first.certificate and condition.accepts(1.0):
-            begin, end = first.certificate
-            return max(first.begin, end - condition.limit * (end - begin))  # it can get too old after the probe
+        if condition.subject == expect.CERTIFICATE and first.certificate and condition.accepts(math.inf):
+            return max(
+                first.begin, condition.get_turning_point(first.certificate)
+            )  # it can get too old after the probe
         return first.begin
 
     @property

@@ -22,8 +22,9 @@ from meshkit.probes.agent.chunks import create_chunk, create_config_map, read_re
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.run import Collector
 from meshkit.probes.engine import Engine
-from meshkit.probes.probe import Probe, Series, parse_probe
+from meshkit.probes.probe import Probe, Series, list_references, parse_probe
 from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.secret_values import Readings, SecretReader
 from meshkit.probes.summary import Summary
 
 LABELS = {"app": "mesh-probe", "component": "results-job"}
@@ -45,7 +46,9 @@ def run(settings: config.JobConfig, name: str) -> int:
             mesh_certificate.fetch(settings.identity)
         except MeshkitError as error:  # probes that need the certificate fail with no_identity
             log_event("identity_failed", error=error.message)
-    windows = _run_probes(probes, settings.count, Path(settings.identity.directory) if settings.identity else None)
+    identity = Path(settings.identity.directory) if settings.identity else None
+    secrets = SecretReader(api.read_secret, interval_s=0.0).refresh(list_references(probes))
+    windows = _run_probes(probes, settings.count, identity, secrets)
     found = {summary.series: summary for summary in windows}
     verdicts = expect.add_implied(
         verdict
@@ -75,7 +78,7 @@ def _follow_gateways(api: ConfigMapClient, probes: list[Probe]) -> list[Probe]:
     return [gateway_targets.update_address(probe, addresses) for probe in probes]
 
 
-def _run_probes(probes: Sequence[Probe], count: int, identity: Path | None) -> list[Summary]:
+def _run_probes(probes: Sequence[Probe], count: int, identity: Path | None, secrets: Readings) -> list[Summary]:
     """Run each probe ``count`` times, and return one window per series. SIGTERM stops the run early.
 
     Each job starts without memory, so a server that counts connections gets only one probe.
@@ -83,6 +86,7 @@ def _run_probes(probes: Sequence[Probe], count: int, identity: Path | None) -> l
     stopped = threading.Event()
     collector = Collector()
     resources = ProbeResources(identity, may_repeat=False)
+    resources.secrets.readings = secrets
     signal.signal(signal.SIGTERM, lambda *_: stopped.set())
     try:
         Engine(resources, collector.add, collector.skip).run(probes, count=count, stop=stopped.is_set)

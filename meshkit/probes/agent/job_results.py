@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from meshkit.pods.inside.kubernetes import Object
+from meshkit.pods.inside.prometheus import Labels
 from meshkit.probes import slo
 from meshkit.probes.agent import config, job_versions
 from meshkit.probes.agent.chunks import read_results
@@ -15,7 +16,7 @@ from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.expectations import ExpectationState, SeriesExpectations
 from meshkit.probes.agent.metrics import SeriesMetrics
 from meshkit.probes.agent.recent import RecentSeries
-from meshkit.probes.agent.schedule import create_schedule
+from meshkit.probes.agent.schedule import ProbeSchedule, create_schedule
 from meshkit.probes.expect import HAS_RESULTS
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import CRON_INTERVALS_S
@@ -118,3 +119,8 @@ class JobSource:
 
 def _get_version(item: Object) -> str:
     return str(item.get("metadata", {}).get("resourceVersion", ""))
+
+
+def merge_labels(schedule: ProbeSchedule, jobs: Sequence[Job]) -> dict[Series, Labels]:
+    """Return the user's labels for the series of the agent and of the CronJobs."""
+    return {**{series: labels for job in jobs for series, labels in job.schedule.labels.items()}, **schedule.labels}

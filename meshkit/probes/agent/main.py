@@ -38,6 +38,7 @@ def _parser() -> argparse.ArgumentParser:
     job = commands.add_parser("job", help="run the probes of a CronJob and store the results")
     job.add_argument("--config", type=Path, required=True, help="path of the job's JSON file")
     job.add_argument("--name", required=True, help="name of the job, which becomes part of the ConfigMap's name")
+    job.add_argument("--access", default="", help="the sections kubernetes and identity of the file, as JSON")
     notify = commands.add_parser("notify", help="send a test message to the schedule's webhook, after a line on stdin")
     notify.add_argument("--config", type=Path, required=True, help="path of agent.json")
     respond = commands.add_parser("respond", help="answer the probes of other clusters, in a temporary pod")
@@ -78,7 +79,7 @@ def _run(arguments: argparse.Namespace) -> int:  # noqa: PLR0911 - one for each 
     if arguments.command == "job":
         from meshkit.probes.agent import job  # noqa: PLC0415
 
-        return job.run(config.load_config(arguments.config, config.JobConfig), arguments.name)
+        return job.run(config.load_config(arguments.config, config.JobConfig, arguments.access), arguments.name)
     from meshkit.probes.agent import pages  # noqa: PLC0415
 
     return pages.serve(config.load_config(arguments.config, config.Config))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from time import time
@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from meshkit.compatibility.metrics import LABELS, RENAMED, ZERO
 from meshkit.pods.inside.prometheus import Labels, MetricFamily
+from meshkit.probes.labels import add_labels
 from meshkit.probes.probe import Series
 from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
 from meshkit.probes.stats import Sketch, get_value
@@ -61,6 +62,7 @@ class SeriesMetrics:
         self.rtts: dict[str, Histogram] = {}
         self.reasons: dict[str, int] = {}
         self.resent = 0
+        self.recovered = 0
         self.skipped = 0
         self.certificate: tuple[float, float] | None = None
         self.succeeded: int | None = None
@@ -72,6 +74,7 @@ class SeriesMetrics:
         for reason, number in summary.reasons.items():
             self.reasons[reason] = self.reasons.get(reason, 0) + number
         self.resent += summary.resent
+        self.recovered += bool(summary.fault) and not summary.failed
         self.skipped += summary.skipped
         for name, (spent, number) in summary.phases.items():
             self.phases[name] = self.phases.get(name, Histogram()).add_equal(spent, number)
@@ -185,6 +188,12 @@ def _list_counters(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
     resent = [(c.labels, c.resent) for c in shown]
     skipped = [(c.labels, c.skipped) for c in shown]
     yield MetricFamily("meshkit_probes_resent_total", "counter", "Successful probes with a lost TCP packet.", resent)
+    yield MetricFamily(
+        "meshkit_probes_recovered_total",
+        "counter",
+        "Probes that succeeded after a failed address or attempt.",
+        [(c.labels, c.recovered) for c in shown],
+    )
     yield MetricFamily("meshkit_probes_skipped_total", "counter", "Probes that could not start on time.", skipped)
 
 
@@ -209,6 +218,13 @@ def _list_gauges(shown: Sequence[SeriesMetrics]) -> Iterator[MetricFamily]:
     )
     durations = [(c.labels, c.duration_s) for c in shown if c.duration_s is not None]
     yield MetricFamily("probe_duration_seconds", "gauge", "Duration of the last successful probe.", durations)
+
+
+def add_user_labels(families: Iterable[MetricFamily], labels: Mapping[Series, Labels]) -> Iterator[MetricFamily]:
+    """Yield all metrics with the labels of their entries, and a metric from which alerts copy these labels."""
+    added = {get_labels(series): each for series, each in labels.items()}
+    info = MetricFamily("meshkit_probe_labels", "gauge", "1 for each series with labels.", [(key, 1) for key in added])
+    return add_labels([*families, info], added)
 
 
 def add_old_metrics(families: Iterable[MetricFamily]) -> Iterator[MetricFamily]:

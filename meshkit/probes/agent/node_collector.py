@@ -99,6 +99,11 @@ class NodeCollector:
             self._reports[report["id"]] = self._now(), [summaries[each] for each in summaries if each in planned]
         return {"probes": [probe.as_json() for probe in probes], "again_s": self._get_report_s()}
 
+    def list_metrics(self) -> list[prometheus.MetricFamily]:
+        """Return the metrics of all nodes."""
+        results = self.get_results()
+        return node_metrics.add_user_labels(node_metrics.list_families(results), results.cluster, self._templates)
+
     def get_results(self) -> NodeResults:
         """Return the latest results. A node whose agent hasn't reported lately is untested."""
         oldest = self._now() - 2 * self._get_report_s() - SILENT_S
@@ -153,7 +158,7 @@ def serve(config: Path) -> int:
 
     def format_metrics() -> str:
         with one_at_a_time:
-            return prometheus.format_metrics(node_metrics.list_families(collector.get_results()))
+            return prometheus.format_metrics(collector.list_metrics())
 
     server = create_server("", METRICS_PORT, {"/metrics": lambda _: create_text_page(format_metrics())})
     server.local_pages = {"/results": lambda _: create_json_page(collector.get_results().as_json())}

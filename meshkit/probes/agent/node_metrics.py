@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from meshkit.pods.inside.prometheus import Labels, MetricFamily
+from meshkit.probes.labels import add_labels
 from meshkit.probes.nodes import diagnosis, node_report
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import NODE, ZONE
 from meshkit.probes.nodes.node_report import NodeReport, NodeRow
 from meshkit.probes.nodes.results import NodeResults
+from meshkit.probes.probe import Probe, group_labels
 
 
 def list_families(results: NodeResults) -> list[MetricFamily]:
@@ -59,6 +61,16 @@ def list_families(results: NodeResults) -> list[MetricFamily]:
         MetricFamily("meshkit_node_untested", "gauge", "Nodes that are not tested, with the reason.", untested),
         MetricFamily("meshkit_nodes_tested", "gauge", "Nodes with results.", [(own, len(zones) - len(untested))]),
     ]
+
+
+def add_user_labels(families: Sequence[MetricFamily], cluster: str, templates: Sequence[Probe]) -> list[MetricFamily]:
+    """Return all metrics with the labels of their entries, and a metric from which alerts copy these labels."""
+    added: dict[Labels, Labels] = {
+        (("src_cluster", cluster), ("target", series.destination)): labels
+        for series, labels in group_labels(templates).items()
+    }
+    info = MetricFamily("meshkit_node_labels", "gauge", "1 for each target with labels.", [(key, 1) for key in added])
+    return list(add_labels([*families, info], added))
 
 
 def _list_verdicts(rows: Sequence[tuple[Labels, NodeRow]]) -> dict[Labels, int]:

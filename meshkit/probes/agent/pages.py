@@ -175,6 +175,7 @@ class Pages:
                 "error": agent.tasks["schedule"].failure,
             },
             "webhook": self._describe_webhook(),
+            "secrets": len(schedule.references),
             "last_flush": agent.store.flushed_at,
             "identity_not_after": agent.identity_not_after,
             "unavailable_peers": agent.unavailable_peers,

@@ -12,11 +12,14 @@ import sys
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from pathlib import Path
+from functools import partial
 from time import monotonic
 
 from meshkit.pods.inside.log import log_event
+from meshkit.probes.agent.run_input import RunInput
 from meshkit.probes.agent.schedule import ProbeSchedule
+from meshkit.probes.search_workers import ROOT
+from meshkit.probes.secret_values import SecretReader
 from meshkit.probes.summary import Summary
 
 WINDOW_S = 0.2
@@ -33,8 +36,8 @@ MAX_WAIT_S = 30.0
 STABLE_S = 60.0
 """A child that ran for more than this number of seconds is restarted after the shortest delay."""
 
-ROOT = Path(__file__).parents[3]
-"""Directory or archive that contains the agent's program."""
+SIDECAR_ADMIN_PORT = 19000
+"""Envoy shows the agent's Consul token on this port, where a schedule's checks could read it."""
 
 OnResults = Callable[[Sequence[Summary]], None]
 
@@ -42,10 +45,11 @@ OnResults = Callable[[Sequence[Summary]], None]
 class Prober(threading.Thread):
     """Runs the probes of one schedule in a child process, and restarts the child if it ends."""
 
-    def __init__(self, schedule: ProbeSchedule, identity: str, on_results: OnResults) -> None:
+    def __init__(self, schedule: ProbeSchedule, identity: str, secrets: SecretReader, on_results: OnResults) -> None:
         super().__init__(name="prober", daemon=True)
         request = {"probes": schedule.probes, "window_s": WINDOW_S, "identity_directory": identity, "single": True}
-        self._request = json.dumps(request).encode() + b"\n"
+        request["private_ports"] = [SIDECAR_ADMIN_PORT] if identity else []
+        self._input = RunInput(request, partial(secrets.get_readings, schedule.references))
         self._is_needed = bool(schedule.probes)
         self._on_results = on_results
         self._stopping = threading.Event()
@@ -90,13 +94,12 @@ class Prober(threading.Thread):
         # In its own session, the child gets no Ctrl-C, so that it writes its last results.
         with subprocess.Popen(argv, stdin=pipe, stdout=pipe, env=environment, start_new_session=True) as child:
             self._process = child
-            with suppress(BrokenPipeError, ValueError):  # the child or ``stop`` has closed it
-                child.stdin.write(self._request)  # type: ignore[union-attr]
-                child.stdin.flush()  # type: ignore[union-attr]
+            self._send(self._input.create_first_line())
             if self._stopping.is_set():
                 self._close_input()
             for line in child.stdout or ():
                 self._heard_at = monotonic()
+                self._input.send_update(self._send)
                 answer = json.loads(line)
                 if "error" in answer:
                     log_event("prober_failed", error=answer["error"])
@@ -105,6 +108,12 @@ class Prober(threading.Thread):
                     summary.started_at = started_at
                 self._on_results(summaries)
         return child.returncode
+
+    def _send(self, line: bytes) -> None:
+        if self._process and self._process.stdin:
+            with suppress(BrokenPipeError, ValueError):  # the child or ``stop`` has closed it
+                self._process.stdin.write(line)
+                self._process.stdin.flush()
 
     def _close_input(self) -> None:
         if self._process and self._process.stdin:

@@ -1,8 +1,8 @@
 """Run the probes of one request from stdin, and write the results to stdout.
 
 The command line starts this program through pods/exec, and the daemon starts it for the schedule. Requests can contain
-private keys, so they are not passed as arguments. The end of stdin cancels the run. A thread writes the results, so
-that a slow reader delays no probe.
+private keys, so they are not passed as arguments. After the first output, each further line replaces the secrets. The
+end of stdin cancels the run. A thread writes the results, so that a slow reader delays no probe.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ import queue
 import stat
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from time import monotonic, time
 from typing import Any, BinaryIO
@@ -26,6 +27,7 @@ from meshkit.probes.probe import Probe, Series, parse_probe
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.sample import Sample
+from meshkit.probes.secret_values import Readings, SecretValues
 from meshkit.probes.summary import Summary
 
 REQUEST_BYTES = 16 << 20
@@ -43,6 +45,8 @@ class AgentRequest:
     identity_directory: Path | None
     single: bool = False
     may_repeat: bool = True
+    secrets: Readings = field(default_factory=dict, repr=False)
+    private_ports: tuple[int, ...] = ()
 
 
 def parse(line: bytes) -> AgentRequest:
@@ -66,6 +70,8 @@ def parse(line: bytes) -> AgentRequest:
             identity_directory=Path(data["identity_directory"]) if data.get("identity_directory") else None,
             single=bool(data.get("single")),
             may_repeat=bool(data.get("may_repeat", True)),
+            secrets=dict(data.get("secrets", {})),
+            private_ports=tuple(data.get("private_ports", ())),
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise UsageError(f"invalid request: {type(error).__name__}") from error
@@ -146,12 +152,38 @@ class OutputWriter:
                     self.gone = True
 
 
+class InputReader:
+    """Reads the lines after the request, which contain new values of the secrets."""
+
+    def __init__(self, descriptor: int, secrets: SecretValues) -> None:
+        self._descriptor = descriptor
+        self._secrets = secrets
+        self._unread = b""
+        self.has_ended = False
+
+    def read(self) -> None:
+        """Read what has arrived, without waiting."""
+        try:
+            data = os.read(self._descriptor, 65536)
+        except BlockingIOError:
+            return
+        except OSError:
+            data = b""
+        self.has_ended = not data
+        *lines, self._unread = (self._unread + data).split(b"\n")
+        for line in lines:
+            with suppress(ValueError, KeyError, TypeError):
+                self._secrets.readings = dict(json.loads(line)["secrets"])
+
+
 def run(stdin: int, out: BinaryIO) -> int:
     """Run one request. The exit code shows only whether the request was valid."""
     answers = OutputWriter(out)
     try:
         request = parse(_read_line(stdin))
         resources = ProbeResources(request.identity_directory, request.identities, may_repeat=request.may_repeat)
+        resources.secrets.readings = request.secrets
+        resources.private_ports = request.private_ports
         try:
             _run_probes(request, resources, answers, stdin)
         finally:
@@ -167,17 +199,7 @@ def run(stdin: int, out: BinaryIO) -> int:
 def _run_probes(request: AgentRequest, resources: ProbeResources, answers: OutputWriter, stdin: int) -> None:
     """Run the probes until they are done or the other side closes stdin or stdout. Write a line for each window."""
     collector = Collector(single=request.single)
-    cancelled = threading.Event()
-
-    def check_input() -> None:
-        try:
-            if os.read(stdin, 65536):
-                return
-        except BlockingIOError:
-            return
-        except OSError:
-            pass
-        cancelled.set()
+    updates = InputReader(stdin, resources.secrets)
 
     def write_window() -> None:
         summaries = collector.close()
@@ -187,11 +209,11 @@ def _run_probes(request: AgentRequest, resources: ProbeResources, answers: Outpu
     def must_stop() -> bool:
         if monotonic() - collector.opened >= request.window_s:
             write_window()
-        return cancelled.is_set() or answers.gone
+        return updates.has_ended or answers.gone
 
     os.set_blocking(stdin, False)
     if not stat.S_ISREG(os.fstat(stdin).st_mode):  # the end of a file doesn't cancel the run
-        resources.loop.listen(stdin, check_input)
+        resources.loop.listen(stdin, updates.read)
     gc.freeze()  # the probes live long, so garbage collection can skip them
     engine = Engine(resources, collector.add, collector.skip)
     engine.run(request.probes, count=request.count, for_s=request.for_s, stop=must_stop)

@@ -16,12 +16,14 @@ from typing import Any
 from meshkit.errors import MeshkitError, NotFoundError
 from meshkit.files import formats
 from meshkit.pods.inside import gateways
+from meshkit.pods.inside.prometheus import Labels
 from meshkit.probes import expect
 from meshkit.probes.agent import gateway_targets
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.outages.settings import OutageSettings
-from meshkit.probes.probe import Probe, Series, group_expectations, parse_probe
+from meshkit.probes.probe import Probe, Series, group_expectations, group_labels, list_references, parse_probe
 from meshkit.probes.reasons import format_one_line
+from meshkit.probes.secret_references import SecretReference
 
 MIN_WINDOW_S = 0.5
 KEY = "probes.json"
@@ -45,6 +47,8 @@ class ProbeSchedule:
     expected: Mapping[Series, Sequence[str]] = field(default_factory=dict)
     by_series: Mapping[Series, Sequence[Probe]] = field(default_factory=dict)
     outages: OutageSettings = field(default_factory=OutageSettings)
+    references: frozenset[SecretReference] = frozenset()
+    labels: Mapping[Series, Labels] = field(default_factory=dict)
 
     def has_same_probes(self, series: Series, other: ProbeSchedule) -> bool:
         """Return whether both schedules probe a series in the same way."""
@@ -94,6 +98,8 @@ def create_schedule(entries: Iterable[Any]) -> ProbeSchedule:
         mesh_series=frozenset(each.series for each in probes.values() if getattr(each.target, "verify", "") == "mesh"),
         expected={series: texts for series, texts in expected.items() if texts},
         by_series=by_series,
+        references=list_references(probes.values()),
+        labels=group_labels(probes.values()),
     )
 
 

@@ -1,15 +1,17 @@
-"""Report the limits of probes that start on the user's machine, if that machine doesn't run Linux."""
+"""Report the limits of probes that start on the user's machine."""
 
 from __future__ import annotations
 
 import shlex
 import sys
 from collections.abc import Collection, Iterable
+from urllib.parse import urlsplit
 
 from meshkit.errors import UsageError
 from meshkit.probes.mechanisms.path import PathTarget
-from meshkit.probes.probe import Probe
+from meshkit.probes.probe import Probe, Series
 from meshkit.probes.probe_spec import LOCAL
+from meshkit.probes.route import read_proxy_variable
 
 ACCURACY = (
     f"probes from {LOCAL} are less accurate without Linux: "
@@ -31,3 +33,13 @@ def check_mechanisms(probes: Iterable[Probe]) -> None:
                 f"can't run path probes from {LOCAL}: they need the raw sockets of Linux",
                 hint=f"use a cluster as the source, or list the routers: {program} {shlex.quote(probe.target.host)}",
             )
+
+
+def describe_unused_proxy(probes: Iterable[Probe], failed: Collection[Series]) -> tuple[str, ...]:
+    """Return a note if a failed HTTP probe has ignored the proxy that curl would use on this machine."""
+    for probe in probes:
+        url = urlsplit(getattr(probe.target, "url", ""))
+        has_proxy = getattr(getattr(probe.target, "route", None), "proxy", "")
+        if probe.series in failed and url.hostname and not has_proxy and read_proxy_variable(url.hostname, url.scheme):
+            return ("the probes didn't use the proxy in your environment; add --target route.proxy=environment",)
+    return ()

@@ -24,7 +24,7 @@ from meshkit.kubernetes import kubectl
 from meshkit.probes import risks
 from meshkit.probes.agent import history
 from meshkit.probes.agent.chunks import read_results
-from meshkit.probes.control import outage_records, probe_agent, regions, runs, schedules, sources
+from meshkit.probes.control import outage_records, probe_agent, regions, run_reports, schedules, sources
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.control.outage_records import Recorded
 from meshkit.probes.outages.grouping import find_outages
@@ -63,7 +63,7 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
     since = time.time() - since_s
     gathered = session.each(lambda cluster: _read_cluster(session, cluster, since))
     windows = [summary for part in gathered.values() for summary in part.windows]
-    report = runs.create_report(
+    report = run_reports.create_report(
         title,
         windows,
         {series: texts for part in gathered.values() for series, texts in part.expected.items()},

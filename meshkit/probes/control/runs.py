@@ -1,4 +1,4 @@
-"""Run probes from all sources at the same time and evaluate the results.
+"""Run probes from all sources at the same time.
 
 meshkit runs a command in the agent's container and sends the request to its stdin. So runs need no open port, and
 process lists show no secrets.
@@ -10,8 +10,8 @@ import json
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -19,14 +19,16 @@ from typing import Any
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import LostConnectionError, MeshkitError, UnreachableError
 from meshkit.events import Note
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.fleet.concurrent_calls import call_all, call_each
 from meshkit.fleet.session import AnySession
-from meshkit.probes import expect, target_status
-from meshkit.probes.control import local_limits, sources
-from meshkit.probes.probe import Probe, Series, group_expectations
+from meshkit.probes.agent.run_input import RunInput
+from meshkit.probes.control import agent_versions, local_limits, sources
+from meshkit.probes.control.credentials import Credentials
+from meshkit.probes.probe import Probe, Series, group_expectations, list_references
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.probes.summary import Summary, merge_summaries
+from meshkit.probes.summary import Summary
+from meshkit.probes.target_json import find_references
 from meshkit.runtime.repeats import repeat
 
 IDENTITY = "/identity"
@@ -40,7 +42,6 @@ NEW = frozenset({"postgres", "mysql", "redis"})
 """The mechanisms that some released agents refuse."""
 
 OUTDATED = "; the mesh probe may be too old for this mechanism, so update it with meshkit federate"
-NOT_PERMITTED = "not_permitted"
 RESUMED = "lost the connection to the probe agent; the probes continue, and their results have a gap"
 INTERRUPTED = "the run was interrupted, so these are only the results so far"
 
@@ -73,6 +74,7 @@ class ProbePlan:
     floors: Mapping[tuple[str, str], float] = field(default_factory=dict)
     pods: Mapping[str, str] = field(default_factory=dict, kw_only=True)
     """The agents' pods by source (default: the installed mesh probes)."""
+    credentials: Credentials = field(default_factory=Credentials, kw_only=True, compare=False)
 
 
 @dataclass(frozen=True)
@@ -92,7 +94,7 @@ class RunLength:
 
     def get_timeout_s(self, probes: Sequence[Probe]) -> float:
         """Return the maximum duration of a source's probes in seconds, or infinity for a run without a limit."""
-        last = max((probe.timeout_s for probe in probes), default=0.0)
+        last = max((probe.longest_s for probe in probes), default=0.0)
         last += GRACE_S if self.grace_s is None else self.grace_s
         if self.for_s is not None:
             return self.for_s + last
@@ -140,6 +142,15 @@ class _Run:
     stop: threading.Event = field(default_factory=threading.Event)
     lock: threading.Lock = field(default_factory=threading.Lock)
 
+    def check_source(self, source: str) -> None:
+        """Raise UsageError if a source lacks a secret or a feature. ``run_source`` reports an unreachable source."""
+        probes = self.plan.probes[source]
+        with suppress(UnreachableError):
+            for probe in probes:
+                self.plan.credentials.check(self.session, source, dict(find_references(probe.target)))
+            if source != LOCAL:
+                agent_versions.check_run(self.session, self.session.get_cluster(source), probes)
+
     def run_source(self, source: str) -> None:
         """Run the probes of a source. If the source fails, store the reason."""
         try:
@@ -160,7 +171,8 @@ class _Run:
 
     def _read_part(self, source: str, part: _Part) -> _Part | None:
         """Run probes, and return what is left if the connection is lost after some results."""
-        request = json.dumps(self._create_request(source, part)).encode() + b"\n"
+        secrets = self.plan.credentials.follow(self.session, source, list_references(part.probes))
+        request = RunInput(self._create_request(source, part), secrets)
         until = time.monotonic() + part.length.get_timeout_s(part.probes)
         received: list[Summary] = []
         ended = False
@@ -178,7 +190,7 @@ class _Run:
             raise UnreachableError("the probe agent ended before the run was complete", scope=source)
         return None
 
-    def _send(self, source: str, request: bytes, until: float) -> Iterator[bytes]:
+    def _send(self, source: str, request: RunInput, until: float) -> Iterator[bytes]:
         if source == LOCAL:
             return sources.run_locally(request, until, self.stop.is_set)
         cluster = self.session.get_cluster(source)
@@ -231,6 +243,7 @@ def collect_windows(
     """Run probes. Return the results, and why sources are missing. After Ctrl-C, raise RunInterrupted."""
     local_limits.check_mechanisms(plan.probes.get(LOCAL, ()))
     run = _Run(session, plan, length, on_windows, get_identity)
+    call_each(run.check_source, plan.probes)
     # All sources must measure at the same time, and a run can be endless.
     calls = {source: partial(run.run_source, source) for source in plan.probes}
     try:
@@ -255,58 +268,3 @@ def report_interruption(create: Callable[[Sequence[Summary], Mapping[str, str]],
 def get_expectations(plan: ProbePlan) -> dict[Series, tuple[str, ...]]:
     """Return the expected results of each series."""
     return group_expectations(probe for probes in plan.probes.values() for probe in probes)
-
-
-def create_report(  # noqa: PLR0913 - the parts of a report
-    federation: str,
-    windows: Sequence[Summary],
-    expected: Mapping[Series, Sequence[str]],
-    *,
-    began: float,
-    missing: Mapping[str, str],
-    floors: Mapping[tuple[str, str], float],
-    notes: Sequence[str] = (),
-) -> ProbeReport:
-    """Return a report that compares each series with its expected results, and all agents' results with each other."""
-    summaries = merge_summaries(windows)
-    verdicts: list[expect.Verdict] = []
-    for series, texts in expected.items():
-        if series.source in missing:
-            continue
-        summary = summaries.get(series, Summary(series, began, 0.0))
-        for text in texts:
-            verdicts += expect.evaluate(summary, expect.parse(text))
-    unhealthy = target_status.find_unhealthy_agents(summaries.values())
-    accuracy = local_limits.describe_accuracy({series.source for series in summaries})
-    return ProbeReport(
-        federation,
-        began,
-        ended=time.time(),
-        windows=tuple(windows),
-        verdicts=tuple(verdicts),
-        target_statuses=target_status.evaluate(summaries.values(), unhealthy),
-        unhealthy=unhealthy,
-        missing=dict(missing),
-        floors=dict(floors),
-        notes=(*notes, *accuracy, *_explain_permissions(summaries.values(), federation), *_explain_udp(summaries)),
-    )
-
-
-def _explain_udp(summaries: Mapping[Series, Summary]) -> Iterator[str]:
-    if any(key.probe == "udp" and each.is_down and "timeout_reply" in each.reasons for key, each in summaries.items()):
-        yield "udp probes need an echo service. Other UDP servers don't reply, even if the packets arrive"
-
-
-def _explain_permissions(summaries: Iterable[Summary], federation: str) -> Iterator[str]:
-    """Yield a note for each source that is not permitted to send some probes.
-
-    The note describes how to fix the problem.
-    """
-    in_cluster = (
-        "set probe.agent.netRaw: true for this datacenter in mesh.yaml, then run meshkit federate -f mesh.yaml"
-        if federation
-        else "use a namespace whose policies allow the capability NET_RAW, or probe with tcp"
-    )
-    for source in sorted({summary.series.source for summary in summaries if NOT_PERMITTED in summary.reasons}):
-        name, fix = ("this machine", "run meshkit as root") if source == LOCAL else (source, in_cluster)
-        yield f"{name} has no permission to send raw packets: {fix}"

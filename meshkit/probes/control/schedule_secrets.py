@@ -1,23 +1,23 @@
-"""Check the Secrets to which a schedule refers."""
+"""Check the Secrets to which a schedule or a run refers."""
 
 from __future__ import annotations
 
 from contextlib import suppress
 
 from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import ForbiddenError, MeshkitError, UsageError
+from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UsageError
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import kubectl
-from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.secret_references import CONSENT, SecretReference, check_consent
 
 
-def require(session: AnySession, cluster: Cluster, reference: SecretReference) -> Manifest:
-    """Return the Secret. Raise UsageError if it or its key is missing."""
+def require(session: AnySession, cluster: Cluster, reference: SecretReference, *, then: str = "") -> Manifest:
+    """Return the Secret. Raise UsageError if it or its key is missing. ``then`` ends the hint that creates it."""
     kube = session.kube[cluster.name]
     found = kube.get(Ref("Secret", reference.secret, cluster.namespace))
     if found is None:
-        command = _create_command(cluster, reference)
+        command = _create_command(cluster, reference) + then
         with suppress(ForbiddenError):
             if kube.get(Ref("Namespace", cluster.namespace)) is None:
                 command = f"{kubectl(cluster.context)} create namespace {cluster.namespace} && {command}"
@@ -27,6 +27,26 @@ def require(session: AnySession, cluster: Cluster, reference: SecretReference) -
         reference.get_text(found)
     except MeshkitError as error:
         raise UsageError(error.text, create_hint(cluster, reference), scope=cluster.name) from None
+    return found
+
+
+def require_for_probes(session: AnySession, cluster: Cluster, reference: SecretReference) -> Manifest:
+    """Like ``require``, but also raise UsageError unless probes may send the Secret's values."""
+    label = f"{kubectl(cluster.context, cluster.namespace)} label secret {reference.secret} {CONSENT}=true --overwrite"
+    found = require(session, cluster, reference, then=f" && {label}")
+    try:
+        check_consent(reference.secret, found)
+    except MeshkitError as error:
+        hint = f"if everyone who edits probes may have all of its values, run: {label}"
+        raise UsageError(error.text, hint, scope=cluster.name) from None
+    return found
+
+
+def read(session: AnySession, source: str, name: str) -> Manifest:
+    """Return a Secret in the namespace of a cluster's agent, or raise NotFoundError."""
+    found = session.kube[source].get(Ref("Secret", name, session.get_cluster(source).namespace))
+    if found is None:
+        raise NotFoundError(f"Secret {name} does not exist", scope=source)
     return found
 
 

@@ -23,15 +23,15 @@ from meshkit.fleet import command_events, deletion_plans
 from meshkit.fleet.cluster import Cluster
 from meshkit.fleet.session import AnySession
 from meshkit.model.deletions import Deletion
-from meshkit.probes import expect
+from meshkit.probes import expect, target_json
 from meshkit.probes.control import nearby, probe_agent, sources
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.outages.settings import OutageSettings
-from meshkit.probes.probe import Probe, Series, parse_probe
-from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, ProbeSpec, ScheduleSpec
+from meshkit.probes.probe import Probe, Series, list_references, parse_probe
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, ProbeSpec, ScheduleSpec
 
 TASK = "schedule"
 CHART = helm_releases.get_charts_directory() / "mesh-probe-schedule"
@@ -150,10 +150,10 @@ def create_outage_values(
     if not probes:
         return {}
     settings = OutageSettings(spec.webhook, nearby.choose(session, cluster, probes, spec.nearby), selection)
-    return {
-        "outages": {key: value for key, value in asdict(settings).items() if value},
-        "secrets": [spec.webhook.url.secret] if spec.webhook else [],
-    }
+    outages = {key: value for key, value in asdict(settings).items() if value}
+    if spec.webhook:
+        outages["webhook"]["url"] = target_json.dump(spec.webhook.url)
+    return {"outages": outages, "secrets": [spec.webhook.url.secret] if spec.webhook else []}
 
 
 def create_release(
@@ -172,6 +172,10 @@ def create_release(
     ]
     chosen = [_as_stored(entry) for entry in wanted if by_entry[entry.name] or entry.is_for_nodes(cluster.name)]
     raw = any(probe.target.mechanism == "path" for probe in probes)
+    if secrets := _list_secrets(probe for probe in probes if probe.interval_s < CRON_JOB_FROM_S):
+        given = {**given, "secrets": sorted({*given.get("secrets", ()), *secrets})}
+    if secrets := _list_secrets(probe for probe in probes if probe.interval_s >= CRON_JOB_FROM_S):
+        given = {**given, "jobSecrets": secrets}
     return ReleaseSpec(
         SCHEDULE_RELEASE,
         CHART,
@@ -179,11 +183,12 @@ def create_release(
     )
 
 
+def _list_secrets(probes: Iterable[Probe]) -> list[str]:
+    return sorted({reference.secret for reference in list_references(probes)})
+
+
 def _as_stored(entry: ProbeSpec) -> dict[str, Any]:
-    stored = asdict(entry)
-    if not entry.by:
-        del stored["by"]  # older versions refuse the key
-    return stored
+    return {key: value for key, value in asdict(entry).items() if value or key not in OPTIONAL_KEYS}
 
 
 def _create_job(entry: ProbeSpec, probes: Sequence[Probe]) -> dict[str, Any]:

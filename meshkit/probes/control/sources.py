@@ -12,14 +12,16 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from http import HTTPStatus
-from typing import Any
+from typing import IO, Any
 
 from meshkit.backends.base.kube import Kube, Ref
-from meshkit.errors import DeadlineError, NotFoundError, UnreachableError
+from meshkit.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.fleet.cluster import Cluster, PlainCluster
 from meshkit.fleet.session import AnySession
 from meshkit.kubernetes import kubectl
+from meshkit.probes.agent.run_input import RunInput
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.probe_spec import LOCAL
@@ -32,11 +34,16 @@ class NoAgentError(UnreachableError):
     """The cluster responds, but its agent is not ready."""
 
 
-def run_in_pod(kube: Kube, pod: Ref, request: bytes, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:
+def run_in_pod(
+    kube: Kube, pod: Ref, request: RunInput, until: float, is_stopped: Callable[[], bool]
+) -> Iterator[bytes]:
     """Run the requested probes in an agent's pod, and yield the output lines."""
     with kube.exec(pod.name, pod.namespace, AGENT_CONTAINER, COMMAND) as execution:
-        execution.send(request)
-        yield from execution.lines(until, is_stopped)
+        execution.send(request.create_first_line())
+        for line in execution.lines(until, is_stopped):
+            yield line
+            with suppress(MeshkitError):  # the program has ended, or reading reports the lost connection
+                request.send_update(execution.send)
 
 
 def find_agent_pod(session: AnySession, cluster: Cluster) -> str:
@@ -69,7 +76,7 @@ def choose_hint(cluster: Cluster, in_federation: str) -> str:
     return f"look for the cause: {show}" if isinstance(cluster, PlainCluster) else in_federation
 
 
-def run_locally(request: bytes, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:
+def run_locally(request: RunInput, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:
     """Run the requested probes on this machine with the agent's program, and yield the output lines."""
     argv = [sys.executable, "-m", "meshkit.probes.agent", "run"]
     # In its own session, the child gets no Ctrl-C from the terminal, which would look like a crash.
@@ -77,14 +84,20 @@ def run_locally(request: bytes, until: float, is_stopped: Callable[[], bool]) ->
         watch = threading.Thread(target=_stop_in_time, args=(child, until, is_stopped), daemon=True)
         watch.start()
         if child.stdin and child.stdout:
-            with suppress(BrokenPipeError):  # the program ended early, and its output contains the reason
-                child.stdin.write(request)
-                child.stdin.flush()
-            yield from child.stdout
+            _write(child.stdin, request.create_first_line())
+            for line in child.stdout:
+                yield line
+                request.send_update(partial(_write, child.stdin))
             with suppress(BrokenPipeError):
                 child.stdin.close()
     if time.monotonic() > until:
         raise DeadlineError("the probes did not end in time", scope=LOCAL)
+
+
+def _write(pipe: IO[bytes], line: bytes) -> None:
+    with suppress(BrokenPipeError):  # the program ended early, and its output contains the reason
+        pipe.write(line)
+        pipe.flush()
 
 
 def _stop_in_time(child: subprocess.Popen[bytes], until: float, is_stopped: Callable[[], bool]) -> None:

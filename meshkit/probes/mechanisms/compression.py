@@ -57,6 +57,8 @@ def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes
         data = inflater.unconsumed_tail
         if not inflater.eof:
             yield wait_for_next_turn()
+    if not inflater.eof:  # curl accepts this, but a check would miss what the rest contains
+        raise ProbeFailed("http_garbage", f"the body ends within its {coding} data")
     return bytes(body)
 
 

@@ -7,12 +7,11 @@ invalid messages don't end the probe, because the valid answer may still arrive.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Generator, Iterable
+from collections.abc import Generator, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from time import monotonic
 from typing import Any, ClassVar
 
 import dns.exception
@@ -24,11 +23,14 @@ import dns.rdatatype
 
 from meshkit.probes import host_names
 from meshkit.probes.datagram import Datagram
-from meshkit.probes.loop import WAIT_FOR_KEY, Expired, Steps, Wait
-from meshkit.probes.mechanisms.secure import open_tcp
+from meshkit.probes.loop import Expired, Steps, Wait
+from meshkit.probes.mechanisms.dns_checks import DnsCheck, format_sections
+from meshkit.probes.mechanisms.secure import Peer, open_tcp
 from meshkit.probes.probe_resources import ProbeResources
-from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.reasons import WRONG_RECORDS, ProbeFailed, format_one_line
+from meshkit.probes.route import DirectRoute, Route
 from meshkit.probes.sample import Sample
+from meshkit.probes.search_workers import wait_for_result
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 SYSTEM = "system"
@@ -38,13 +40,14 @@ PAYLOAD = 1232
 MAX_RECORDS = 512
 """Maximum number of records in a result. Results of scheduled probes are stored in the cluster."""
 
-POLL_S = 0.002
 _PARSER = ThreadPoolExecutor(1, "parse")
 """Parses answers that are larger than ``PAYLOAD``. The largest take 300 ms, which would delay other probes."""
 
 LENGTH = 2
 RCODES = {dns.rcode.NXDOMAIN: "name_not_found", dns.rcode.REFUSED: "dns_refused"}
 TRANSPORTS = ("udp", "tcp")
+NO_DATA = "NODATA"
+"""The name for NOERROR without a record of the requested type (RFC 2308)."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +55,7 @@ class DnsTarget:
     """An absolute name, a record type and a server.
 
     ``server`` is a host name or an IP address, or "system" for the first server in resolv.conf.
+    Empty ``rcodes`` accept only NOERROR.
     """
 
     name: str
@@ -59,6 +63,9 @@ class DnsTarget:
     server: str = SYSTEM
     port: int = 53
     transport: str = "udp"
+    rcodes: tuple[str, ...] = ()
+    checks: tuple[DnsCheck, ...] = ()
+    route: DirectRoute | None = None
     mechanism: ClassVar[str] = "dns"
 
     def __post_init__(self) -> None:
@@ -68,6 +75,9 @@ class DnsTarget:
             dns.rdatatype.from_text(self.type)
         except (dns.exception.DNSException, ValueError) as error:
             raise ValueError(f"dns: {self.type!r} is not a record type") from error
+        for code in self.rcodes:
+            if code not in (NO_DATA, *dns.rcode.Rcode.__members__):
+                raise ValueError(f"dns: {code!r} is not a code such as NOERROR, {NO_DATA}, NXDOMAIN or REFUSED")
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send the query. If the UDP answer is truncated, repeat it over TCP."""
@@ -81,7 +91,14 @@ class DnsTarget:
                 record.rtt_s, record.rtt_source, record.rtt_error_s = kept
         else:
             answer = yield from self._over_tcp(resources, record, server, query)
-        record.answers = _read_records(answer)
+        record.answers = _read_records(answer, self.rcodes or ("NOERROR",))
+        if self.checks:
+            try:
+                sections = yield from wait_for_result(_PARSER.submit(format_sections, answer))
+            except Expired:
+                raise ProbeFailed("timeout_reply") from None
+            for check in self.checks:
+                yield from check.apply(resources, sections)
 
     def _query(self) -> Any:
         try:
@@ -95,9 +112,9 @@ class DnsTarget:
     def _over_udp(
         self, resources: ProbeResources, record: Sample, server: str, query: Any
     ) -> Generator[Wait, Any, Any]:
-        address = yield from resources.resolve(record, server, self.port)
+        address = yield from resources.resolve(record, server, self.port, self.route)
         record.enter("reply")
-        datagram = Datagram(address)
+        datagram = Datagram(address, self.route)
         invalid = ""
         try:
             datagram.send(query.to_wire())
@@ -123,7 +140,8 @@ class DnsTarget:
     def _over_tcp(
         self, resources: ProbeResources, record: Sample, server: str, query: Any
     ) -> Generator[Wait, Any, Any]:
-        stream = yield from open_tcp(resources, record, server, self.port, "dns_garbage")
+        route = Route(self.route.ip, self.route.source) if self.route else None
+        stream = yield from open_tcp(resources, record, Peer(server, self.port, route), "dns_garbage")
         data = b""
         try:
             record.enter("reply")
@@ -147,13 +165,7 @@ class DnsTarget:
 def _parse_without_blocking(data: bytes, query: Any) -> Generator[Wait, Any, tuple[Any, str]]:
     if len(data) <= PAYLOAD:
         return parse_answer(data, query)
-    parsing = _PARSER.submit(parse_answer, data, query)
-    try:
-        while not parsing.done():
-            yield WAIT_FOR_KEY, parsing, monotonic() + POLL_S
-        return parsing.result()
-    finally:
-        parsing.cancel()
+    return (yield from wait_for_result(_PARSER.submit(parse_answer, data, query)))
 
 
 def parse_answer(data: bytes, query: Any) -> tuple[Any, str]:
@@ -175,15 +187,20 @@ def parse_answer(data: bytes, query: Any) -> tuple[Any, str]:
     return answer, ""
 
 
-def _read_records(answer: Any) -> tuple[str, ...]:
-    """Return the requested DNS records. Raise ProbeFailed if the answer contains none."""
+def _read_records(answer: Any, accepted: Sequence[str]) -> tuple[str, ...]:
+    """Return the requested DNS records, or else the code. Raise ProbeFailed unless the code is accepted."""
     rcode = answer.rcode()
+    name = dns.rcode.to_text(rcode)
     if rcode != dns.rcode.NOERROR:
-        raise ProbeFailed(RCODES.get(rcode, "dns_failed"), f"the DNS server returned {dns.rcode.to_text(rcode)}")
+        if name not in accepted:
+            raise ProbeFailed(RCODES.get(rcode, "dns_failed"), f"the DNS server returned {name}")
+        return (name,)
     found = sorted(format_one_line(record.to_text()) for record in islice(_find_records(answer), MAX_RECORDS))
-    if not found:
+    if not found and NO_DATA not in accepted:
         raise ProbeFailed("name_no_data", "the name has no record of the requested type")
-    return tuple(found)
+    if found and name not in accepted:
+        raise ProbeFailed(WRONG_RECORDS, format_one_line(f"expected {' or '.join(accepted)}, received {found[0]}"))
+    return tuple(found) or (NO_DATA,)
 
 
 def _find_records(answer: Any) -> Iterable[Any]:

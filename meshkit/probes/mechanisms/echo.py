@@ -14,8 +14,8 @@ from time import monotonic
 from typing import Any, ClassVar
 
 from meshkit.probes.loop import Steps, Wait
+from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.stream import TcpStream
-from meshkit.probes.mechanisms.tcp import connect
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample

@@ -9,13 +9,16 @@ from typing import Any, ClassVar
 
 from meshkit.probes.loop import Steps, Wait
 from meshkit.probes.mechanisms import http2
-from meshkit.probes.mechanisms.http import is_denial
+from meshkit.probes.mechanisms.auth import Auth
+from meshkit.probes.mechanisms.http import UNAUTHORIZED, is_denial
 from meshkit.probes.mechanisms.request import HttpRequest, format_authority
 from meshkit.probes.mechanisms.response import Body, HttpResponse
-from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, open_stream
+from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 from meshkit.protocols import grpc
 from meshkit.protocols.urls import HEALTH_CHECK
@@ -34,7 +37,14 @@ class GrpcTarget(TlsOptions):
     port: int
     service: str = ""
     tls: bool = False
+    auth: Auth | None = None
+    route: Route | None = None
     mechanism: ClassVar[str] = "grpc"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not self.tls:
+            self.require_tls("tls: true")
 
     @cached_property
     def _request(self) -> HttpRequest:
@@ -55,10 +65,15 @@ class GrpcTarget(TlsOptions):
         answer = yield from self._call(resources, record)
         if is_denial(answer):
             raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
+        if answer.status == UNAUTHORIZED and self.auth:
+            self.auth.note_refusal(resources)
         if answer.status != HTTP_OK:
             raise ProbeFailed("http_status", f"status {answer.status}")
         try:
-            _check_status(*grpc.parse_trailers(answer.trailers or answer.headers))
+            code, message = grpc.parse_trailers(answer.trailers or answer.headers)
+            if code == "UNAUTHENTICATED" and self.auth:
+                self.auth.note_refusal(resources)
+            _check_status(record, code, message)
             state = grpc.parse_state(answer.body)
         except ValueError as error:
             raise ProbeFailed("grpc_status", str(error)) from error
@@ -66,20 +81,21 @@ class GrpcTarget(TlsOptions):
             raise ProbeFailed("grpc_not_serving", state)
 
     def _call(self, resources: ProbeResources, record: Sample) -> Generator[Wait, Any, HttpResponse]:
+        login = (yield from self.auth.log_in(resources, record, self.route)) if self.auth else ()
         offer = HandshakeOptions(self, self.host, ALPN) if self.tls else None
-        stream = yield from open_stream(resources, record, self.host, self.port, offer)
+        stream = yield from open_stream(resources, record, Peer(self.host, self.port, self.route), offer)
         try:
             check_alpn(stream, ALPN)
             body = Body(MESSAGE_LIMIT, MESSAGE_LIMIT)
-            return (yield from http2.exchange(stream, record, self._request, body))
+            return (yield from http2.exchange(stream, record, self._request.add_fields(login), body))
         finally:
             stream.close()
 
 
-def _check_status(code: str, message: str) -> None:
+def _check_status(record: Sample, code: str, message: str) -> None:
     """Raise ProbeFailed unless the call succeeded."""
     if code == "OK":
         return
     if message.startswith(RBAC_DENIED.decode()):
-        raise ProbeFailed("denied", format_one_line(message))
-    raise ProbeFailed("grpc_status", format_one_line(f"{code} {message}"))
+        raise ProbeFailed("denied", format_one_line(record.quote(message)))
+    raise ProbeFailed("grpc_status", format_one_line(f"{code} {record.quote(message)}"))

@@ -1,6 +1,7 @@
 """Send an HTTP/1.1 or HTTP/2 request over a new connection, so that the phases before the request are measured.
 
 Each redirect opens another connection. The phases add up, and the round-trip time is that of the last connection.
+Only the origin of the probe's URL gets credentials.
 """
 
 from __future__ import annotations
@@ -9,25 +10,38 @@ import re
 from collections.abc import Generator
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
-from meshkit.probes.loop import Steps, Wait
-from meshkit.probes.mechanisms import compression, http1, pattern
+from meshkit.probes.loop import Expired, Steps, Wait, explain_failure
+from meshkit.probes.mechanisms.auth import Auth
+from meshkit.probes.mechanisms.connections import check_proxy_login
+from meshkit.probes.mechanisms.http_checks import Hop, HttpCheck, check_https
+from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
 from meshkit.probes.mechanisms.request import REDIRECTS, HttpRequest, build_request
 from meshkit.probes.mechanisms.response import Body, HttpResponse
-from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, open_stream
-from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
+from meshkit.probes.mechanisms.secure import Peer
+from meshkit.probes.mechanisms.tls import RBAC_DENIED
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
-from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
+from meshkit.probes.secret_references import SecretReference
+
+if TYPE_CHECKING:
+    from meshkit.probes.mechanisms.cookies import Cookies
 
 MAX_BYTES = 1 << 20
+UNAUTHORIZED = 401
 FORBIDDEN = 403
 KEPT_BYTES = 256
 """Number of bytes of the body to keep if the probe does not search it."""
 
-VERSIONS = {"1.1": "http/1.1", "2": "h2"}
-"""HTTP versions and their ALPN names."""
+USUAL_REDIRECTS = 10
+"""The limit of blackbox_exporter."""
+
+OWN_DETAILS = frozenset({"http_status", "http_body", "http_header", "http_redirects", "tls_missing"})
+"""Reasons whose details name no host. A redirect can put a secret into the host of its location."""
 
 
 @dataclass(frozen=True)
@@ -35,97 +49,161 @@ class HttpTarget(TlsOptions):
     """A URL, the request and the expected response.
 
     ``headers`` are lines such as ``Name: value``. ``connect_host`` and ``connect_port`` replace the URL's address.
-    Empty ``statuses`` accept 200 to 299. The body must contain ``contains`` and the regular expression
-    ``matches``. ``redirects`` is the maximum number of redirects to follow. With 0, a redirect is the final response.
-    With TLS, version 2 is negotiated with ALPN. Without TLS, the server must support HTTP/2 with prior knowledge.
+    Empty ``statuses`` accept 200 to 299. ``redirects`` is the maximum number of redirects to follow. None follows the
+    usual number, unless ``statuses`` accept a redirect. Without TLS, HTTP/2 needs a server with prior knowledge.
     """
 
     url: str
     method: str = "GET"
     headers: tuple[str, ...] = ()
-    body: str = ""
+    body: str | SecretReference = ""
     version: str = "1.1"
     statuses: tuple[int, ...] = ()
     contains: str = ""
     matches: str = ""
     max_bytes: int = MAX_BYTES
-    redirects: int = 0
+    redirects: int | None = 0
     connect_host: str = ""
     connect_port: int = 0
+    auth: Auth | None = None
+    checks: tuple[HttpCheck, ...] = ()
+    route: Route | None = None
     mechanism: ClassVar[str] = "http"
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.version not in VERSIONS:
             raise ValueError(f"version must be {' or '.join(VERSIONS)}, not {self.version!r}")
-        try:
-            re.compile(self.matches)
-        except (re.error, OverflowError, RecursionError) as error:
-            raise ValueError(f"matches is not a regular expression: {error}") from error
-        _ = self._request
+        if not self._request.secure and self.client:
+            raise ValueError("client needs an https:// URL, because a redirect to HTTPS leads to another origin")
+        if self.method == "HEAD" and any(check.needs_body for check in self.checks):
+            raise ValueError("a response to HEAD has no body to check")
+        _ = self._checks
 
     @cached_property
     def _request(self) -> HttpRequest:
-        return build_request(self.method, self.url, self.headers, self.body)
+        return build_request(self.method, self.url, self.headers, self.body if isinstance(self.body, str) else "")
+
+    @cached_property
+    def _checks(self) -> tuple[HttpCheck, ...]:
+        return (HttpCheck(matches=self.matches), *self.checks) if self.matches else self.checks
+
+    @cached_property
+    def _kept_bytes(self) -> int:
+        return self.max_bytes if self.contains or any(check.needs_body for check in self._checks) else KEPT_BYTES
+
+    @cached_property
+    def _client(self) -> HttpClient:
+        peer = Peer(self.connect_host or self._request.host, self.connect_port or self._request.port, self.route)
+        return HttpClient(peer, self, self.version)
+
+    @property
+    def _max_redirects(self) -> int:
+        if self.redirects is None:
+            return USUAL_REDIRECTS if REDIRECTS.isdisjoint(self.statuses) else 0
+        return self.redirects
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
-        """Send the request, follow redirects and check the final response."""
+        """Send the request, follow redirects and check the responses."""
         request = self._request
-        for _ in range(self.redirects + 1):
-            answer = yield from self._exchange(resources, record, request)
-            if not self.redirects or not (location := _get_location(answer)):
-                self._check_status(answer)
-                if self.contains or self.matches:
-                    yield from self._check_body(answer)
-                return
+        if not isinstance(self.body, str):
+            record.has_sent_secret = True
+            request = replace(request, body=resources.secrets.get(self.body).encode())
+        redirect = yield from self._visit(resources, record, request, 0)
+        if redirect:
+            yield from self._follow(resources, record, request, redirect)
+
+    def _visit(
+        self, resources: ProbeResources, record: Sample, request: HttpRequest, number: int
+    ) -> Generator[Wait, Any, HttpResponse | None]:
+        """Send one request, and check its response. Return the response if it is a redirect to follow."""
+        is_own = not number or request.origin == self._request.origin
+        client = self._client if is_own else self._create_foreign_client(request)
+        auth = self.auth if is_own else None
+        if auth:
+            request = request.add_fields((yield from auth.log_in(resources, record, self.route)))
+        answer = yield from client.send(resources, record, request, Body(self.max_bytes, self._kept_bytes))
+        if auth and answer.status == UNAUTHORIZED:
+            auth.note_refusal(resources)
+        is_last = not (_get_location(answer) and self._max_redirects)
+        if is_last and answer.status not in (self.statuses or range(200, 300)):
+            raise self._create_status_failure(record, answer)
+        if self.contains or self._checks:
+            check_https(self.checks, is_secure=request.secure, must_be_secure=is_last)
+            yield from self._check_content(resources, record, Hop(answer, number, is_last, self.max_bytes))
+        return None if is_last else answer
+
+    def _follow(self, resources: ProbeResources, record: Sample, request: HttpRequest, redirect: HttpResponse) -> Steps:
+        cookies: Cookies | None = None
+        for number in range(1, self._max_redirects + 1):
+            if values := redirect.list_values("set-cookie"):
+                cookies = cookies or _create_cookies(is_private=record.has_sent_secret or bool(self.client))
+                cookies.store(request, values)
+            was_secure = request.secure
+            request = self._create_next_request(record, request, redirect)
+            sent = request.add_fields(cookies.create_fields(request)) if cookies else request
             try:
-                request = request.follow(answer.status, location)
-            except ValueError as error:
-                detail = f"can't follow the redirect to {_describe_location(location)}"
-                raise ProbeFailed("http_garbage", detail) from error
-        raise ProbeFailed("http_redirects", f"the target sent more than {self.redirects} redirects")
+                check_https(self.checks, is_secure=request.secure, must_be_secure=was_secure)
+                following = yield from self._visit(resources, record, sent, number)
+            except (ProbeFailed, OSError, Expired) as error:
+                reason, detail = explain_failure(error, record.phase)
+                text = describe_failure(reason, "" if record.has_sent_secret and reason not in OWN_DETAILS else detail)
+                raise ProbeFailed(reason, f"{text}, after a redirect {self._describe(record, request)}") from error
+            if following is None:
+                record.answers = (f"redirected {self._describe(record, request)}",)
+                return
+            redirect = following
+        raise ProbeFailed("http_redirects", f"the target sent more than {self._max_redirects} redirects")
 
-    def _exchange(
-        self, resources: ProbeResources, record: Sample, request: HttpRequest
-    ) -> Generator[Wait, Any, HttpResponse]:
-        host = request.host
-        port = request.port
-        alpn = (VERSIONS[self.version],)
-        trust = self if host == self._request.host else replace(self, server_name="")
-        if host == self._request.host:
-            host = self.connect_host or host
-            if port == self._request.port:
-                port = self.connect_port or port
-        offer = HandshakeOptions(trust, request.host, alpn) if request.secure else None
-        stream = yield from open_stream(resources, record, host, port, offer)
+    def _create_next_request(self, record: Sample, request: HttpRequest, redirect: HttpResponse) -> HttpRequest:
+        location = _get_location(redirect)
         try:
-            body = Body(self.max_bytes, self.max_bytes if self.contains or self.matches else KEPT_BYTES)
-            if self.version == "1.1":
-                return (yield from http1.exchange(stream, record, request, body))
-            from meshkit.probes.mechanisms import http2  # noqa: PLC0415, h2 uses 6 MB, and most agents don't need it
+            following = request.follow(redirect.status, location)
+        except ValueError as error:
+            detail = f"can't follow the redirect to {record.quote(_describe_location(location))}"
+            raise ProbeFailed("http_garbage", detail) from error
+        if following.body and not isinstance(self.body, str) and following.origin != request.origin:
+            raise ProbeFailed("http_redirects", "the redirect would send a secret body to another origin")
+        return following
 
-            check_alpn(stream, alpn)
-            return (yield from http2.exchange(stream, record, request, body))
-        finally:
-            stream.close()
+    def _create_foreign_client(self, request: HttpRequest) -> HttpClient:
+        """Return the client for another origin, which gets no client certificate."""
+        is_same_host = request.host == self._request.host
+        host = self._client.peer.host if is_same_host else request.host
+        port = self._client.peer.port if is_same_host and request.port == self._request.port else request.port
+        trust = replace(self, server_name=self.server_name if is_same_host else "", client=None, identity="")
+        return HttpClient(Peer(host, port, self.route), trust, self.version)
 
-    def _check_status(self, answer: HttpResponse) -> None:
-        status = answer.status
-        if status in (self.statuses or range(200, 300)):
-            return
+    def _describe(self, record: Sample, request: HttpRequest) -> str:
+        """Return where a redirect leads."""
+        if not record.has_sent_secret:
+            return f"to {_describe_location(request.origin + request.path)}"
+        is_own = request.origin == self._request.origin
+        return "within the origin" if is_own else "to another origin, which gets no credentials"
+
+    def _create_status_failure(self, record: Sample, answer: HttpResponse) -> ProbeFailed:
         if is_denial(answer):
-            raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
-        detail = f"the target returned status {status}"
+            return ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
+        sender = "the target"
+        if self.route and self.route.proxy and not self._request.secure:
+            check_proxy_login(answer.status)
+            sender = "the target or the proxy"
+        detail = f"{sender} returned status {answer.status}"
         if location := _get_location(answer):
-            detail += f", a redirect to {_describe_location(location)}; set redirects or statuses"
-        raise ProbeFailed("http_status", detail)
+            detail += f", a redirect to {record.quote(_describe_location(location))}; set redirects or statuses"
+        return ProbeFailed("http_status", detail)
 
-    def _check_body(self, answer: HttpResponse) -> Steps:
-        body = yield from compression.decompress(answer, self.max_bytes)
-        if self.contains.encode() not in body:
+    def _check_content(self, resources: ProbeResources, record: Sample, hop: Hop) -> Steps:
+        if hop.is_last and self.contains and self.contains.encode() not in (yield from hop.read_body()):
             raise ProbeFailed("http_body", format_one_line(f"the body does not contain {self.contains!r}"))
-        if self.matches and not pattern.search(self.matches, body.decode(errors="replace")):
-            raise ProbeFailed("http_body", format_one_line(f"the body does not match {self.matches!r}"))
+        for check in self._checks:
+            yield from check.apply(resources, record, hop)
+
+
+def _create_cookies(*, is_private: bool) -> Cookies:
+    from meshkit.probes.mechanisms.cookies import Cookies  # noqa: PLC0415 - few agents need urllib's memory
+
+    return Cookies(is_private=is_private)
 
 
 def _get_location(answer: HttpResponse) -> str:

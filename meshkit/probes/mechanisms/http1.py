@@ -31,10 +31,10 @@ def exchange(
     except EOFError:
         raise ProbeFailed("closed", "the target closed the connection before the end of the response") from None
     except InvalidResponseError as error:
-        what = quote_start(error.data, 40) if error.data else error.text
+        what = record.quote(quote_start(error.data, 40)) if error.data else error.text
         raise ProbeFailed("http_garbage", format_one_line(f"invalid HTTP/1.1 response: {what}")) from error
     record.leave()
-    return HttpResponse(head.status, head.headers, bytes(body.kept), {})
+    return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields)
 
 
 def _read_body(stream: ByteStream, parser: ResponseParser, body: Body) -> Generator[Wait, Any, None]:

@@ -32,7 +32,7 @@ def exchange(
         call.add_received(data)
         while True:
             began = call.status
-            more = _process_frames(call)
+            more = _process_frames(call, record)
             if not began and call.status:
                 record.enter("transfer")
             if answer := call.get_outgoing():
@@ -41,13 +41,15 @@ def exchange(
                 break
             yield wait_for_next_turn()
     record.leave()
-    return HttpResponse(call.status, merge_headers(call.headers), bytes(body.kept), merge_headers(call.trailers))
+    return HttpResponse(
+        call.status, merge_headers(call.headers), bytes(body.kept), merge_headers(call.trailers), call.headers
+    )
 
 
-def _process_frames(call: Call) -> bool:
+def _process_frames(call: Call, record: Sample) -> bool:
     """Process some received frames, and return whether there may be more."""
     try:
         return call.process_frames(ITEMS_PER_TURN)
     except CallError as error:
         detail = f"{error.text}: {quote_start(error.data, 40)}" if error.data else error.text
-        raise ProbeFailed(REASONS[error.kind], format_one_line(detail)) from error
+        raise ProbeFailed(REASONS[error.kind], "" if record.has_sent_secret else format_one_line(detail)) from error

@@ -10,6 +10,7 @@ from meshkit.probes.icmp_sockets import MAX_SIZE, MIN_SIZE
 from meshkit.probes.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import OK, ProbeFailed
+from meshkit.probes.route import DirectRoute
 from meshkit.probes.sample import Sample
 
 
@@ -19,6 +20,7 @@ class IcmpTarget:
 
     host: str
     size: int = 56
+    route: DirectRoute | None = None
     mechanism: ClassVar[str] = "icmp"
 
     def __post_init__(self) -> None:
@@ -27,9 +29,9 @@ class IcmpTarget:
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send a request, and wait for the reply or an ICMP error."""
-        address = yield from resources.resolve(record, self.host, 0)
+        address = yield from resources.resolve(record, self.host, 0, self.route)
         record.enter("reply")
-        pings = resources.pings(address[0])
+        pings = resources.pings(address[0], source=self.route.source if self.route else "")
         ping = pings.send(address, self.size)
         try:
             if not ping.reason:

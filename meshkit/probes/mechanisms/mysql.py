@@ -7,10 +7,11 @@ from typing import ClassVar
 
 from meshkit.probes.loop import Steps
 from meshkit.probes.mechanisms import greeting
+from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.stream import TcpStream
-from meshkit.probes.mechanisms.tcp import connect
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 from meshkit.protocols import catalog
 
@@ -21,6 +22,7 @@ class MysqlTarget:
 
     host: str
     port: int = 3306
+    route: Route | None = None
     mechanism: ClassVar[str] = "mysql"
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
@@ -28,7 +30,7 @@ class MysqlTarget:
         server = resources.servers[self.host, self.port]
         server.is_greeter = True
         resources.servers.admit(server, record)
-        stream = TcpStream((yield from connect(resources, record, self.host, self.port)))
+        stream = TcpStream((yield from connect(resources, record, self.host, self.port, self.route)))
         record.enter("processing")
         greeting.pause_probes(resources.servers, server, record)
         listener = yield from greeting.answer_greeting(resources, record, server, stream)

@@ -8,8 +8,10 @@ from typing import Any, ClassVar
 
 from meshkit.probes.loop import Steps, Wait
 from meshkit.probes.mechanisms.exchanges import HELLO, ask
-from meshkit.probes.mechanisms.secure import TlsOptions, TlsStream, open_tcp, shake_hands
+from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_tcp, start_tls
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 from meshkit.protocols.steps import TlsMode
 from meshkit.protocols.urls import NAME
@@ -27,28 +29,30 @@ class PostgresTarget(TlsOptions):
     database: str = ""
     sslmode: str = "prefer"
     verify: str = field(default="none", kw_only=True)
+    route: Route | None = None
     mechanism: ClassVar[str] = "postgres"
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if self.sslmode not in SSL_MODES:
             raise ValueError("sslmode must be prefer, require or disable; to check the certificate, set verify")
+        if self.sslmode != "require":
+            self.require_tls("sslmode: require")
         if not (NAME.fullmatch(self.user) and NAME.fullmatch(self.database)):
             raise ValueError("user and database must have at most 63 letters, digits, dots and dashes")
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Ask for TLS, send the startup message, and leave when the server asks for a password."""
-        context = resources.contexts.context(self.verify, self.roots, self.identity, ())
+        context = self.get_context(resources)
         hello = replace(HELLO, user=self.user, database=self.database, tls_mode=SSL_MODES[self.sslmode])
-        stream = yield from open_tcp(resources, record, self.host, self.port, "wrong_protocol")
+        stream = yield from open_tcp(resources, record, Peer(self.host, self.port, self.route), "wrong_protocol")
 
-        def start_tls() -> Generator[Wait, Any, TlsStream]:
-            secure = TlsStream(stream, context, self.server_name or self.host)
-            yield from shake_hands(record, secure, self)
+        def upgrade() -> Generator[Wait, Any, TlsStream]:
+            secure = yield from start_tls(record, stream, context, HandshakeOptions(self, self.host))
             record.enter("processing")
             return secure
 
         try:
-            yield from ask(stream, record, self.mechanism, hello, start_tls)
+            yield from ask(stream, record, self.mechanism, hello, upgrade)
         finally:
             stream.close()

@@ -7,8 +7,10 @@ from typing import ClassVar
 
 from meshkit.probes.loop import Steps
 from meshkit.probes.mechanisms.exchanges import ask
-from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, open_stream
+from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 
 
@@ -19,12 +21,20 @@ class RedisTarget(TlsOptions):
     host: str
     port: int = 6379
     tls: bool = False
+    route: Route | None = None
     mechanism: ClassVar[str] = "redis"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not self.tls:
+            self.require_tls("tls: true")
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send PING, and QUIT after the reply."""
         offer = HandshakeOptions(self, self.host) if self.tls else None
-        stream = yield from open_stream(resources, record, self.host, self.port, offer, mismatch="wrong_protocol")
+        stream = yield from open_stream(
+            resources, record, Peer(self.host, self.port, self.route), offer, "wrong_protocol"
+        )
         try:
             yield from ask(stream, record, self.mechanism)
         finally:

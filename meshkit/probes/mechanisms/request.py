@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass, replace
 from functools import cached_property
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
 from meshkit.probes import host_names
+from meshkit.probes.http_fields import TOKEN, Fields, parse_header
 from meshkit.redaction.messages import shorten
 
 PORTS = {"http": 80, "https": 443}
 PATH_SAFE = "/%:;=@!$&'()*+,~?[]|"
-TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-FIELD = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([^\x00-\x08\x0a-\x1f\x7f]*)")
 
 DEFAULTS = {"user-agent": "meshkit-probe", "accept": "*/*"}
-CONNECTION = frozenset({"connection", "keep-alive", "transfer-encoding", "upgrade", "content-length", "te"})
-"""Headers that users can't set, because HTTP/1.1 and HTTP/2 need their own values."""
 
 CREDENTIALS = frozenset({"authorization", "cookie", "proxy-authorization"})
 """Headers that a redirect must not pass to another server."""
 
-MOVED = (301, 302)
-SEE_OTHER = 303
-REDIRECTS = frozenset({*MOVED, SEE_OTHER, 307, 308})
+TO_GET = (301, 302, 303)
+"""Redirects after which blackbox_exporter sends GET or HEAD without a body."""
+REDIRECTS = frozenset({*TO_GET, 307, 308})
 
 
 @dataclass(frozen=True)
@@ -37,8 +33,17 @@ class HttpRequest:
     port: int
     authority: str
     path: str
-    fields: tuple[tuple[str, str], ...]
+    fields: Fields
     body: bytes = b""
+
+    @cached_property
+    def origin(self) -> str:
+        """The scheme, the host and the port."""
+        return f"{'https' if self.secure else 'http'}://{format_authority(self.secure, self.host, self.port)}"
+
+    def add_fields(self, fields: Fields) -> HttpRequest:
+        """Return the request with further headers."""
+        return replace(self, fields=(*self.fields, *fields)) if fields else self
 
     @cached_property
     def as_http1(self) -> bytes:
@@ -63,15 +68,14 @@ class HttpRequest:
 
     def follow(self, status: int, location: str) -> HttpRequest:
         """Return the request that a redirect leads to (RFC 9110, 15.4). Raise ValueError if the location is invalid."""
-        base = f"{'https' if self.secure else 'http'}://{format_authority(self.secure, self.host, self.port)}"
         text = location.encode("latin-1").decode(errors="surrogateescape")
-        secure, host, port, path = parse_url(urljoin(base + self.path, text))
+        secure, host, port, path = parse_url(urljoin(self.origin + self.path, text))
         request = replace(self, secure=secure, host=host, port=port, path=path)
-        if (secure, host, port) != (self.secure, self.host, self.port):
+        if request.origin != self.origin:
             fields = tuple(field for field in self.fields if field[0] not in CREDENTIALS)
             request = replace(request, authority=format_authority(secure, host, port), fields=fields)
-        if (status == SEE_OTHER and self.method != "HEAD") or (status in MOVED and self.method == "POST"):
-            request = replace(request, method="GET", body=b"")
+        if status in TO_GET:
+            request = replace(request, method="HEAD" if self.method == "HEAD" else "GET", body=b"")
         return request
 
 
@@ -126,7 +130,7 @@ def build_request(method: str, url: str, headers: tuple[str, ...], body: str) ->
     if not TOKEN.fullmatch(method):
         raise ValueError(f"{method!r} is not an HTTP method")
     secure, host, port, path = parse_url(url)
-    given = [_parse_header(header) for header in headers]
+    given = [parse_header(header) for header in headers]
     named = dict(given)
     authority = named.get("host") or format_authority(secure, host, port)
     defaults = [field for field in DEFAULTS.items() if field[0] not in named]
@@ -141,14 +145,3 @@ def build_request(method: str, url: str, headers: tuple[str, ...], body: str) ->
         fields=fields,
         body=body.encode(),
     )
-
-
-def _parse_header(header: str) -> tuple[str, str]:
-    match = FIELD.fullmatch(header)
-    if match is None:
-        name = shorten(header.partition(":")[0], 40)
-        raise ValueError(f"header {name!r} does not have the form 'Name: value' without control characters")
-    name = match[1].lower()
-    if name in CONNECTION:
-        raise ValueError(f"can't set header {name}: meshkit manages the connection itself")
-    return name, match[2].strip()

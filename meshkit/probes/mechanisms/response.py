@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from meshkit.probes.reasons import ProbeFailed
@@ -15,6 +16,11 @@ class HttpResponse(NamedTuple):
     headers: Headers
     body: bytes
     trailers: Headers
+    fields: Sequence[tuple[str, str]] = ()
+
+    def list_values(self, name: str) -> list[str]:
+        """Return the value of each header with this name."""
+        return [value for spelling, value in self.fields if spelling.lower() == name.lower()]
 
 
 class Body:

@@ -11,22 +11,22 @@ import re
 import ssl
 from collections.abc import Generator
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
 from meshkit.probes import host_names
 from meshkit.probes.loop import Wait
 from meshkit.probes.mechanisms import certificate, greeting
+from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.stream import RECEIVE, ByteStream, TcpStream
-from meshkit.probes.mechanisms.tcp import connect
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 
 SEND = 65536
 """Bytes to encrypt at once, so that a large body doesn't block the loop."""
 
-VERIFICATIONS = ("system", "mesh", "none")
 VERIFY_REASONS = {
     9: "tls_not_yet_valid",
     10: "tls_expired",
@@ -43,28 +43,12 @@ ALERT = re.compile(r"(?:SSLV3|TLSV1|TLSV13)_(?:ALERT_)?(.+)")
 """Pattern for OpenSSL's names of alerts from the other side, such as TLSV13_ALERT_CERTIFICATE_REQUIRED."""
 
 
-@dataclass(frozen=True, kw_only=True)
-class TlsOptions:
-    """Settings for TLS. ``server_name`` is the SNI (default: the host).
+class Peer(NamedTuple):
+    """The other end of a connection, and the route to it."""
 
-    ``verify`` is ``system`` (chain and name), ``mesh`` (chain to the mesh's roots, and a SPIFFE ID) or ``none``.
-    ``roots`` (PEM) replace the default roots. ``identity`` is the client certificate: none, ``mesh`` or a name in
-    ``ProbeResources.identities``. ``spiffe`` is the expected SPIFFE ID, or its path for any trust domain.
-    """
-
-    server_name: str = ""
-    verify: str = "system"
-    roots: str = ""
-    identity: str = ""
-    spiffe: str = ""
-
-    def __post_init__(self) -> None:
-        if self.verify not in VERIFICATIONS:
-            raise ValueError(
-                f"verify must be {', '.join(VERIFICATIONS[:-1])} or {VERIFICATIONS[-1]}, not {self.verify!r}"
-            )
-        if self.spiffe and not self.spiffe.startswith(("spiffe://", "/")):
-            raise ValueError(f"spiffe must start with spiffe:// or /, not {self.spiffe!r}")
+    host: str
+    port: int
+    route: Route | None = None
 
 
 class HandshakeOptions(NamedTuple):
@@ -178,57 +162,54 @@ def _create_failure(error: ssl.SSLError) -> ProbeFailed:
     return ProbeFailed("tls_garbage", format_one_line((error.reason or str(error)).replace("_", " ").lower()))
 
 
-def open_tcp(
-    resources: ProbeResources, record: Sample, host: str, port: int, mismatch: str
-) -> Generator[Wait, Any, TcpStream]:
+def open_tcp(resources: ProbeResources, record: Sample, peer: Peer, mismatch: str) -> Generator[Wait, Any, TcpStream]:
     """Connect to a server whose clients speak first. If the server greets, fail with the reason ``mismatch``."""
-    server = resources.servers[host, port]
+    server = resources.servers[peer.host, peer.port]
     if server.protocol:
         resources.servers.admit(server, record)
-    stream = TcpStream((yield from connect(resources, record, host, port)))
+    stream = TcpStream((yield from connect(resources, record, *peer)))
     yield from greeting.require_silence(resources, record, server, stream, mismatch)
     return stream
 
 
-def open_stream(  # noqa: PLR0913 - the address, TLS, and the reason for a server that greets
+def open_stream(
     resources: ProbeResources,
     record: Sample,
-    host: str,
-    port: int,
+    peer: Peer,
     offer: HandshakeOptions | None,
-    *,
     mismatch: str = "http_garbage",
 ) -> Generator[Wait, Any, ByteStream]:
     """Connect to a host, and perform a TLS handshake unless ``offer`` is None. The caller closes the stream."""
     if offer is None:
-        return (yield from open_tcp(resources, record, host, port, mismatch))
-    trust = offer.trust  # read files before connecting, so that the peer needn't wait
-    context = resources.contexts.context(trust.verify, trust.roots, trust.identity, offer.alpn)
-    if trust.verify == "mesh":  # Envoy never greets
-        connection = TcpStream((yield from connect(resources, record, host, port)))
+        return (yield from open_tcp(resources, record, peer, mismatch))
+    context = offer.trust.get_context(resources, offer.alpn)  # before connecting, so that the peer needn't wait
+    if offer.trust.verify == "mesh":  # Envoy never greets
+        connection = TcpStream((yield from connect(resources, record, *peer)))
     else:
-        connection = yield from open_tcp(resources, record, host, port, "tls_garbage")
+        connection = yield from open_tcp(resources, record, peer, "tls_garbage")
     try:
-        secure = TlsStream(connection, context, trust.server_name or offer.name)
-        yield from shake_hands(record, secure, trust)
+        return (yield from start_tls(record, connection, context, offer))
     except BaseException:
         connection.close()
         raise
-    return secure
 
 
-def shake_hands(record: Sample, secure: TlsStream, trust: TlsOptions) -> Generator[Wait, Any, None]:
+def start_tls(
+    record: Sample, stream: TcpStream, context: ssl.SSLContext, offer: HandshakeOptions
+) -> Generator[Wait, Any, TlsStream]:
     """Perform the handshake in phase ``tls``, and store the certificate's validity even if it fails."""
+    secure = TlsStream(stream, context, offer.trust.server_name or offer.name)
     record.enter("tls")
     try:
         yield from secure.handshake()
     except ProbeFailed:
         with suppress(ProbeFailed):  # an invalid certificate must not hide the reason
-            record.certificate = certificate.get_validity(secure.session)
+            record.add_certificate(certificate.get_validity(secure.session))
         raise
     record.leave()
-    record.certificate = certificate.get_validity(secure.session)
-    _check_identity(trust, secure.session)
+    record.add_certificate(certificate.get_validity(secure.session))
+    _check_identity(offer.trust, secure.session)
+    return secure
 
 
 def _check_identity(trust: TlsOptions, session: ssl.SSLObject) -> None:

@@ -65,9 +65,9 @@ class TcpStream:
             return data
         return None
 
-    def peek(self, until: float) -> Generator[Wait, Any, bytes]:
+    def peek(self, until: float = 0.0) -> Generator[Wait, Any, bytes]:
         """Return the data that arrives before ``until`` (monotonic time), and leave it for ``receive``."""
-        if (yield self._number, READ, until) is not None:
+        while (yield self._number, READ, until) is not None:
             with suppress(BlockingIOError):
                 return bytes(self._connection.recv(RECEIVE, MSG_PEEK))
         return b""

@@ -15,12 +15,23 @@ from typing import Any, ClassVar
 
 from meshkit.probes.loop import Expired, Steps, Wait
 from meshkit.probes.mechanisms import greeting
-from meshkit.probes.mechanisms.secure import HandshakeOptions, TlsOptions, TlsStream, open_stream
+from meshkit.probes.mechanisms.connections import connect
+from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
+from meshkit.probes.mechanisms.exchanges import run_exchange
+from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_stream, start_tls
+from meshkit.probes.mechanisms.starttls import UPGRADES
+from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
+from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
+from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 from meshkit.probes.servers import GREETERS, Server
 from meshkit.protocols import catalog
+from meshkit.protocols.steps import Inbox
+
+ALERT_S = 0.1
+"""The time, in addition to that of two handshakes, for which a probe waits for a late alert."""
 
 RBAC_DENIED = b"RBAC: access denied"
 """Body of Envoy's 403 response (source/extensions/filters/http/rbac)."""
@@ -32,6 +43,7 @@ class TlsTarget(TlsOptions):
 
     With ``linger_s``, the probe sends ``greeting`` and checks for that many seconds whether the target closes the
     connection. If a server greets first, such as MySQL behind a sidecar, the probe answers that server instead.
+    ``steps`` run after the handshake, except for those before a step with ``starttls``.
     """
 
     host: str
@@ -39,20 +51,37 @@ class TlsTarget(TlsOptions):
     alpn: tuple[str, ...] = ()
     greeting: str = ""
     linger_s: float = 0.0
+    starttls: str = ""
+    steps: tuple[Step, ...] = ()
+    route: Route | None = None
     mechanism: ClassVar[str] = "tls"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        check_steps(self.steps)
+        if self.starttls not in ("", *UPGRADES):
+            raise ValueError(f"starttls must be one of {', '.join(UPGRADES)}, not {self.starttls!r}")
+        if bool(self.starttls) + sum(step.starttls for step in self.steps) > 1:
+            raise ValueError("expected starttls only once")
+        if (self.starttls or self.steps) and (self.greeting or self.linger_s):
+            raise ValueError("greeting and linger_s can't be combined with starttls or steps")
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Perform the handshake, and check whether the target denies access afterwards."""
         server = resources.servers[f"{self.server_name}@{self.host}", self.port]  # behind a gateway, the SNI selects it
         resources.servers.admit(server, record)
-        stream = yield from open_stream(
-            resources, record, self.host, self.port, HandshakeOptions(self, self.host, self.alpn)
-        )
+        if self.starttls or self.steps:
+            yield from self._converse(resources, record, server)
+            return
+        peer = Peer(self.host, self.port, self.route)
+        stream = yield from open_stream(resources, record, peer, HandshakeOptions(self, self.host, self.alpn))
         heard = None
         try:
             check_alpn(stream, self.alpn)
             if self.linger_s:
                 heard = yield from self._check_connection(stream, server, greeting.get_patience_s(record, server))
+            elif self.client:
+                yield from _wait_for_alert(stream, record)
         finally:
             if not heard:
                 stream.close()
@@ -60,6 +89,31 @@ class TlsTarget(TlsOptions):
             with suppress(Expired):
                 if not (yield from greeting.answer_greeting(resources, record, server, stream, heard)).answer:
                     raise self._create_failure("closed", "the target closed the connection after its greeting")
+
+    def _converse(self, resources: ProbeResources, record: Sample, server: Server) -> Steps:
+        """Run the steps before the handshake, the handshake, and the steps after it."""
+        context = self.get_context(resources, self.alpn)
+        place = next((place for place, step in enumerate(self.steps) if step.starttls), 0)
+        later = [step for step in self.steps[place:] if not step.starttls]
+        stream = TcpStream((yield from connect(resources, record, self.host, self.port, self.route)))
+        stream.on_first_data = server.examine_reply
+        try:
+            if self.starttls:
+                record.enter("processing")
+                yield from run_exchange(stream, UPGRADES[self.starttls].ask(Inbox()))
+            yield from Conversation(resources, record, stream).hold(self.steps[:place])
+            secure = yield from start_tls(record, stream, context, HandshakeOptions(self, self.host, self.alpn))
+            check_alpn(secure, self.alpn)
+            yield from Conversation(resources, record, secure).hold(later)
+            if self.starttls and not later:
+                yield from secure.send(UPGRADES[self.starttls].farewell)
+            if not any(step.expect or step.expect_hex for step in later):
+                yield from _wait_for_alert(secure, record)
+            yield from secure.finish()
+        except EOFError:
+            raise ProbeFailed("closed", "the target closed the connection before the TLS handshake") from None
+        finally:
+            stream.close()
 
     def _check_connection(self, stream: Any, server: Server, patience_s: float) -> Generator[Wait, Any, bytes | None]:
         """Raise ProbeFailed if the target denies access. Return the server's greeting if the probe has sent nothing."""
@@ -90,6 +144,12 @@ class TlsTarget(TlsOptions):
         With a mesh certificate, the reason is ``denied``, because sidecars close connections that intentions deny.
         """
         return ProbeFailed("denied" if self.verify == "mesh" or self.identity else reason, detail)
+
+
+def _wait_for_alert(stream: ByteStream, record: Sample) -> Steps:
+    """Raise ProbeFailed if the server refuses the client's certificate, which TLS 1.3 reports after the handshake."""
+    with suppress(Expired):
+        yield from stream.receive(monotonic() + ALERT_S + 2 * record.phases["tls"])
 
 
 def check_alpn(stream: Any, offered: tuple[str, ...]) -> None:

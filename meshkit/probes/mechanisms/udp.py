@@ -10,6 +10,7 @@ from meshkit.probes.datagram import Datagram
 from meshkit.probes.loop import Steps
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
+from meshkit.probes.route import DirectRoute
 from meshkit.probes.sample import Sample
 
 MARK = b"meshkit-udp-echo"
@@ -25,6 +26,7 @@ class UdpTarget:
     host: str
     port: int
     size: int = 64
+    route: DirectRoute | None = None
     mechanism: ClassVar[str] = "udp"
 
     def __post_init__(self) -> None:
@@ -33,10 +35,10 @@ class UdpTarget:
 
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send a datagram, and wait for its echo. Ignore other senders and late echoes of earlier probes."""
-        address = yield from resources.resolve(record, self.host, self.port)
+        address = yield from resources.resolve(record, self.host, self.port, self.route)
         record.enter("reply")
         payload = (MARK + os.urandom(ID_LENGTH)).ljust(self.size, b"\x00")
-        datagram = Datagram(address)
+        datagram = Datagram(address, self.route)
         try:
             datagram.send(payload)
             while True:

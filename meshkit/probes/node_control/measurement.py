@@ -65,7 +65,7 @@ class Measurement:
         self._wait(duration_s if started else 0.0)
         self.session.observe(Progress(TASK, "reading the results of the agents"))
         reads = {key: partial(self._read, *key) for key in started}
-        summaries, late = call_all(reads, self.timing.timeout_s + 2 * REQUEST_S)
+        summaries, late = call_all(reads, self.timing.longest_s + 2 * REQUEST_S)
         return [self._collect(name, summaries, errors | late) for name in plans]
 
     def _start(self, cluster: str, node: Node, plan: NodePlan, duration_s: float) -> None:
@@ -89,7 +89,7 @@ class Measurement:
         """Return a node's summaries as soon as its last probe has ended."""
         clock = self.session.clock
         namespace = self.session.get_cluster(cluster).namespace
-        end = clock.monotonic() + self.timing.timeout_s + REQUEST_S
+        end = clock.monotonic() + self.timing.longest_s + REQUEST_S
         while clock.monotonic() < end:
             _, body = self.session.kube[cluster].pod_get(node.pod, namespace, CONTROL_PORT, "/results")
             try:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from meshkit.probes import mechanisms
 from meshkit.probes.agent import responder
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.nodes import planning
@@ -18,7 +17,7 @@ Addresses = Mapping[str, Sequence[tuple[str, int]]]
 def create_templates(spec: ProbeSpec, source: str, addresses: Addresses) -> list[Probe]:
     """Return the templates of an entry for the nodes of the cluster ``source``."""
     if spec.kind != LAYER_PROBES:
-        return [planning.create_template(spec, spec.name, mechanisms.get_target_class(spec.kind)(**spec.target))]
+        return [planning.create_template(spec, spec.name, spec.create_target())]
     others = [name for name in addresses if name != source and name in (spec.destinations or addresses)]
     return [
         *planning.create_own_templates(spec, responder.PORT),

@@ -33,14 +33,7 @@ DNS_NAME = "kubernetes.default.svc"
 
 def create_template(spec: ProbeSpec, name: str, target: ProbeTarget) -> Probe:
     """Return a template with the interval, timeout and expectations of an entry."""
-    return Probe(
-        id=name,
-        series=Series(source="", destination=name, service="", probe=""),
-        target=target,
-        interval_s=spec.every_s,
-        timeout_s=spec.timeout_s,
-        expect=spec.expect,
-    )
+    return replace(spec.create_probe(Series(source="", destination=name, service="", probe=""), target), id=name)
 
 
 def create_own_templates(spec: ProbeSpec, port: int) -> list[Probe]:

@@ -10,7 +10,7 @@ from typing import Literal
 from meshkit.probes.layers import LAYERS, NETWORK
 from meshkit.probes.outages.records import KINDS, Episode, Evidence, Kind
 from meshkit.probes.probe import Series
-from meshkit.probes.reasons import INCOMPLETE_ANSWERS, WRONG_ANSWERS, WRONG_DNS_ANSWERS
+from meshkit.probes.reasons import INCOMPLETE_ANSWERS, MISSING_LOGINS, WRONG_ANSWERS, WRONG_DNS_ANSWERS
 
 Severity = Literal["critical", "warning"]
 TARGET_LAYERS = ("dns", NETWORK, "tls", "application")
@@ -130,7 +130,7 @@ def get_layer(episode: Episode) -> str:
         return "tls"
     if episode.kind in ("slow", "unmet"):
         return NETWORK if probe in NETWORK_PROBES else "application"
-    return "application" if reason in WRONG_ANSWERS | INCOMPLETE_ANSWERS else NETWORK
+    return "application" if reason in WRONG_ANSWERS | INCOMPLETE_ANSWERS | MISSING_LOGINS else NETWORK
 
 
 def _rank(episode: Episode) -> tuple[int, int]:

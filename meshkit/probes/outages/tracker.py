@@ -64,7 +64,7 @@ class SeriesTracker:
         self._loss = Detector(LOSS, create)
         self._slow = Detector(SLOW, create)
         self._usual = UsualLatency()
-        self._overtakers = sum(int(probe.timeout_s / probe.interval_s) for probe in probes) + len(probes) - 1
+        self._overtakers = sum(int(probe.longest_s / probe.interval_s) for probe in probes) + len(probes) - 1
         self._measured_at = 0.0
         self._waiting: list[Observation] = []
         self._undecided: list[Observation] = []

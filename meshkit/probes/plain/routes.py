@@ -14,7 +14,6 @@ from meshkit.errors import DeadlineError, MeshkitError
 from meshkit.events import Progress
 from meshkit.fleet.session import AnySession
 from meshkit.model.federation import host_port
-from meshkit.probes import mechanisms
 from meshkit.probes.agent import responder
 from meshkit.probes.control import runs
 from meshkit.probes.control.agent_names import PROBE_RELEASE
@@ -141,7 +140,7 @@ def describe_policies(session: AnySession, names: Sequence[str]) -> list[str]:
 def _list_targets(spec: ProbeSpec, names: Sequence[str], routes: Routes) -> list[tuple[Series, ProbeTarget]]:
     if spec.kind == LAYER_PROBES:
         return [(_get_series(pair), _create_target(pair, routes[pair])) for pair in list_pairs([spec], names)]
-    target = mechanisms.get_target_class(spec.kind)(**spec.target)
+    target = spec.create_target()
     return [(spec.get_series(source), target) for source in spec.sources or names if source in (*names, LOCAL)]
 
 

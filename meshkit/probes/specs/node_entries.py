@@ -19,10 +19,14 @@ def check_by(by: str) -> None:
         raise UsageError(f"--by: unknown value {by!r}", hint=f"use {' or '.join(CHOICES)}")
 
 
-def find_obstacle(spec: ProbeSpec, *, scheduled: bool) -> str:
+def find_obstacle(spec: ProbeSpec, *, scheduled: bool) -> str:  # noqa: PLR0911 - one for each obstacle
     """Return why the agents of nodes can't run an entry, or an empty string."""
     if spec.kind == SERVICE or spec.target.get("identity") or spec.target.get("verify") == "mesh":
         return "the agents of nodes have no identity in the mesh"
+    if spec.find_references():
+        return "the agents of nodes get no secrets"
+    if spec.target.get("route", {}).get("source"):
+        return "each node has another source address"
     if spec.kind == "path":
         return "path probes need privileges that the agents of nodes don't have"
     if spec.kind == LAYER_PROBES and NETWORK not in spec.layers:

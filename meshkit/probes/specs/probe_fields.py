@@ -7,17 +7,22 @@ contain these values.
 from __future__ import annotations
 
 import re
+import warnings
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, fields
 from functools import cache, partial
 from ipaddress import ip_address
-from typing import Annotated, Any, get_type_hints
+from typing import Annotated, Any, Literal, get_args, get_origin
 
-from pydantic import AfterValidator, BeforeValidator, Field, create_model
+from pydantic import AfterValidator, BeforeValidator, Field, TypeAdapter, WrapValidator, create_model
+from pydantic.fields import FieldInfo
 
 from meshkit.config.schema_base import Port, SchemaModel, create_validation_error
-from meshkit.probes import host_names, mechanisms
-from meshkit.probes.specs.probe_secrets import is_expected_secret, is_sent_secret
+from meshkit.probes import host_names, mechanisms, target_json
+from meshkit.probes.reasons import format_one_line
+from meshkit.probes.searches import format_json_value
+from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.specs.probe_secrets import is_expected_secret, is_sent_secret, is_spoken_secret
 
 MAX_TEXT_LENGTH = 4096
 MAX_ROOTS_LENGTH = 32768
@@ -26,12 +31,15 @@ MAX_NUMBER = 1 << 30
 MAX_REDIRECTS = 20
 MAX_S = 60.0
 
-UNSHOWN = frozenset({"url", "headers", "body", "greeting", "contains", "matches", "roots"})
+UNSHOWN = frozenset(
+    {"url", "headers", "body", "greeting", "contains", "matches", "roots", "auth", "client", "route", "steps", "checks"}
+)
 """Fields whose values must not appear in errors."""
 
 _LABEL = r"_?[A-Za-z0-9](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
 _HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*\.?", re.ASCII)
-REFUSAL = "this looks like a secret, which probes must not contain"
+REFERENCE = "a reference: {secret: NAME, key: KEY}, or for one run {file: PATH} or {env: NAME}"
+REFUSAL = "this looks like a secret, which probes must not contain; refer to it in auth, proxy_auth or secret"
 
 
 def check_secrets(value: Any, is_secret: Callable[[str], bool] = is_sent_secret) -> Any:
@@ -46,6 +54,25 @@ def check_secrets(value: Any, is_secret: Callable[[str], bool] = is_sent_secret)
 def _text_of_number(value: Any) -> Any:
     """Convert a number to text, because YAML reads ``version: 2`` as a number."""
     return f"{value:g}" if isinstance(value, int | float) and not isinstance(value, bool) else value
+
+
+def _text_of_scalar(value: Any) -> Any:
+    return value if isinstance(value, list | dict) else format_json_value(value)
+
+
+def _list_versions(value: Any) -> list[str]:
+    return [str(each) for each in (value if isinstance(value, list) else [value])]
+
+
+def _check_identity(value: str) -> str:
+    if "/" in value or "." in value:
+        raise create_validation_error("expected mesh; for a client certificate of your own, use the key client")
+    return value
+
+
+def _check_parameters(value: dict[str, str]) -> dict[str, str]:
+    check_secrets([f"{name}: {text}" for name, text in value.items()])
+    return value
 
 
 def _check_host(value: str) -> str:
@@ -84,13 +111,44 @@ Texts = Annotated[
     AfterValidator(check_secrets),
     Field(max_length=MAX_LIST_LENGTH, description=f"a list of at most {MAX_LIST_LENGTH} strings"),
 ]
+Url = Annotated[
+    str,
+    Field(
+        max_length=MAX_TEXT_LENGTH,
+        pattern=r"^(?i:https?)://\S+$",
+        description="an http:// or https:// URL without spaces",
+    ),
+    AfterValidator(check_secrets),
+]
+Number = Annotated[float, Field(allow_inf_nan=False, description="a number")]
+SecretName = Annotated[
+    str, Field(pattern=r"^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$", description="the name of a Kubernetes Secret")
+]
+SecretKey = Annotated[str, Field(pattern=r"^[-._a-zA-Z0-9]{1,253}$", description="the name of a key in the Secret")]
+ExpectedText: Any = _create_text_type(MAX_TEXT_LENGTH, is_expected_secret)
 BY_NAME: dict[str, Any] = {
     "host": Host,
     "name": Annotated[
         str, AfterValidator(_check_dns_name), Field(max_length=253, description="a DNS name, without scheme or port")
     ],
-    "contains": _create_text_type(MAX_TEXT_LENGTH, is_expected_secret),
-    "matches": _create_text_type(MAX_TEXT_LENGTH, is_expected_secret),
+    **dict.fromkeys(("contains", "matches", "not_matches", "all_match", "expect"), ExpectedText),
+    "equals": Annotated[ExpectedText, BeforeValidator(_text_of_scalar)],
+    "above": Number,
+    "below": Number,
+    "send": _create_text_type(MAX_TEXT_LENGTH, is_spoken_secret),
+    "secret": SecretName,
+    "key": SecretKey,
+    "env": Annotated[str, Field(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", description="the name of a variable, without $")],
+    "identity": Annotated[ExpectedText, AfterValidator(_check_identity)],
+    "ip": Annotated[Literal[4, 6], Field(description="4 or 6")],
+    "source": Annotated[str, AfterValidator(lambda text: str(ip_address(text))), Field(description="an IP address")],
+    "tls_versions": Annotated[Texts, BeforeValidator(_list_versions)],
+    "scopes": Annotated[list[ExpectedText], Field(max_length=MAX_LIST_LENGTH, description="a list of strings")],
+    "parameters": Annotated[
+        dict[str, ExpectedText],
+        Field(max_length=MAX_LIST_LENGTH, description="a mapping with strings"),
+        AfterValidator(_check_parameters),
+    ],
     "roots": _create_text_type(MAX_ROOTS_LENGTH, is_expected_secret),
     "type": Annotated[
         str, Field(pattern=r"^[A-Z][A-Z0-9]{0,14}$", description="a record type such as A, AAAA or SRV, in uppercase")
@@ -99,15 +157,8 @@ BY_NAME: dict[str, Any] = {
     "connect_host": Host,
     "port": Port,
     "connect_port": Port,
-    "url": Annotated[
-        str,
-        Field(
-            max_length=MAX_TEXT_LENGTH,
-            pattern=r"^(?i:https?)://\S+$",
-            description="an http:// or https:// URL without spaces",
-        ),
-        AfterValidator(check_secrets),
-    ],
+    "url": Url,
+    "token_url": Url,
     "version": Annotated[str, BeforeValidator(_text_of_number), Field(description='a version such as "1.1" or 2')],
     "redirects": Annotated[int, Field(ge=0, le=MAX_REDIRECTS, description=f"a whole number from 0 to {MAX_REDIRECTS}")],
     "statuses": Annotated[
@@ -128,20 +179,61 @@ BY_TYPE: dict[Any, Any] = {
 
 def get_field_types(mechanism: str) -> Mapping[str, Any]:
     """Return the types of a mechanism's fields."""
-    kind = mechanisms.get_target_class(mechanism)
-    hints = get_type_hints(kind)
-    return {field.name: hints[field.name] for field in fields(kind)}
+    return target_json.get_field_types(mechanisms.get_target_class(mechanism))
+
+
+def create_schema(mechanism: str) -> type[SchemaModel]:
+    """Create the schema for a mechanism's settings."""
+    return _create_model(mechanisms.get_target_class(mechanism))
+
+
+def get_values(form: SchemaModel) -> dict[str, Any]:
+    """Return the keys that the user has set, with their values."""
+    return {name: getattr(form, name) for name in type(form).model_fields if name in form.model_fields_set}
 
 
 @cache
-def create_schema(mechanism: str) -> type[SchemaModel]:
-    """Create the schema for a mechanism's settings."""
-    kind = mechanisms.get_target_class(mechanism)
-    known = get_field_types(mechanism)
-    required = [field.name for field in fields(kind) if field.default is MISSING]
+def _create_model(kind: Any) -> type[SchemaModel]:
+    known = target_json.get_field_types(kind)
+    required = [field.name for field in fields(kind) if field.default is MISSING and field.default_factory is MISSING]
     made: dict[str, Any] = {
-        name: (BY_NAME.get(name) or BY_TYPE[type_], ... if name in required else None) for name, type_ in known.items()
+        name: (_create_type(name, type_), ... if name in required else None) for name, type_ in known.items()
     }
-    model: type[SchemaModel] = create_model(f"{mechanism.capitalize()}Form", __base__=SchemaModel, **made)
-    model.expected = f"a mapping with {' and '.join(required)}" if required else "a mapping"
+    with warnings.catch_warnings(action="ignore"):  # the key json hides a deprecated method of pydantic
+        model: type[SchemaModel] = create_model(f"{kind.__name__}Form", __base__=SchemaModel, **made)
+    keys = " and ".join(required) or f"some of {', '.join(known)}"
+    model.expected = REFERENCE if kind is SecretReference else f"a mapping with {keys}"
     return model
+
+
+def _create_type(name: str, annotation: Any) -> Any:
+    """Return the type of a field in the schema. A group of options becomes a mapping with the keys that are set."""
+    group = target_json.find_group(annotation)
+    if group is None:
+        return BY_NAME.get(name) or BY_TYPE.get(annotation) or BY_TYPE[get_args(annotation)[0]]
+    model: Any = _create_model(group)
+    one: Any = Annotated[model, AfterValidator(partial(_check_group, group))]
+    if get_origin(annotation) is tuple:
+        about = f"a list of at most {MAX_LIST_LENGTH} entries, each {model.expected}"
+        return Annotated[list[one], Field(max_length=MAX_LIST_LENGTH, description=about)]
+    if get_origin(annotation) is dict:
+        about = f"a mapping from each name to {model.expected}"
+        return Annotated[dict[str, one], Field(max_length=MAX_LIST_LENGTH, description=about)]
+    if str in get_args(annotation):
+        text = _create_type(name, str)
+        about = f"{FieldInfo.from_annotation(text).description}, or {model.expected}"
+        return Annotated[one, WrapValidator(partial(_validate_either, TypeAdapter(text))), Field(description=about)]
+    return Annotated[one, Field(description=model.expected)]
+
+
+def _validate_either(text: TypeAdapter[str], value: Any, validate_group: Callable[[Any], Any]) -> Any:
+    return validate_group(value) if isinstance(value, Mapping) else text.validate_python(value, strict=True)
+
+
+def _check_group(kind: Any, form: SchemaModel) -> dict[str, Any]:
+    values = get_values(form)
+    try:
+        target_json.load(kind, values)
+    except ValueError as error:
+        raise create_validation_error(format_one_line(str(error))) from None
+    return values

@@ -11,13 +11,15 @@ from meshkit.config.names import MAX_NAME_LENGTH
 from meshkit.config.problem import Problem, Where
 from meshkit.config.schema_base import Name, SchemaModel, create_validation_error, describe_unknown, problems
 from meshkit.probes import expect as expectations
+from meshkit.probes.labels import parse_labels
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.mechanisms import NAMES
 from meshkit.probes.outages.settings import MAX_NEARBY, RESOLVE_AFTER_S, Webhook
-from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S
+from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, MAX_RETRIES
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.specs import probe_fields
+from meshkit.probes.specs.probe_secrets import is_expected_secret
 from meshkit.redaction.messages import shorten
 
 MECHANISMS = tuple(name for name in NAMES if name != "echo")
@@ -62,6 +64,15 @@ def _parse_conditions(value: Any) -> tuple[str, ...]:
         return tuple(condition.text for text in texts for condition in expectations.parse(text))
     except ValueError as error:
         raise create_validation_error(str(error)) from None
+
+
+def _check_labels(value: dict[str, str]) -> dict[str, str]:
+    try:
+        parse_labels(value)
+    except ValueError as error:
+        raise create_validation_error(str(error)) from None
+    probe_fields.check_secrets([f"{name}: {text}" for name, text in value.items()], is_expected_secret)
+    return value
 
 
 def _duration(least_s: float, most_s: float) -> Any:
@@ -112,16 +123,18 @@ class ProbeSchema(SchemaModel):
     expect: Annotated[
         Any, AfterValidator(_parse_conditions), Field(description="expectations such as p99<120ms, loss<0.1%")
     ] = ()
+    retries: Annotated[int, Field(ge=0, le=MAX_RETRIES, description=f"a whole number from 0 to {MAX_RETRIES}")] = 0
+    labels: Annotated[
+        dict[str, str], AfterValidator(_check_labels), Field(description="a mapping with strings, such as {team: shop}")
+    ] = Field({})
 
 
 class SecretSchema(SchemaModel):
     """A reference to a secret."""
 
     expected: ClassVar[str] = "a reference such as {secret: NAME, key: KEY}, because the value is a secret"
-    secret: Annotated[
-        str, Field(pattern=r"^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$", description="the name of a Kubernetes Secret")
-    ]
-    key: Annotated[str, Field(pattern=r"^[-._a-zA-Z0-9]{1,253}$", description="the name of a key in the Secret")]
+    secret: probe_fields.SecretName
+    key: probe_fields.SecretKey
 
 
 class WebhookSchema(SchemaModel):

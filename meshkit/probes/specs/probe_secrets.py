@@ -20,6 +20,16 @@ _SCHEME = re.compile(r"\b(bearer|basic)\s+([\w.~+/-]+)", re.IGNORECASE)
 _FIELD = re.compile(r"""[\s{\["']*+([\w .-]++)["']?\s*:(?!//)[\s"']*([^"',}\n]*)""")
 _PARAMETER = re.compile(r"[?&;]([^=?&;#]*)=([^&;#]*)")
 _RANDOM = re.compile(r"(?=[\w.~+/%-]*\d)(?=[\w.~+/%-]*[a-z])[\w.~+/%-]{12}|[\w.~+/%-]{24}", re.IGNORECASE)
+_LOGIN_COMMAND = re.compile(
+    r"^(?:PASS|\S+ LOGIN \S+|AUTH(?! (?:TLS|SSL|LOGIN|PLAIN)\r?$)) \S", re.IGNORECASE | re.MULTILINE
+)
+"""The commands with which FTP, POP3, IRC, IMAP, SMTP and Redis send a password."""
+
+
+def is_spoken_secret(text: str) -> bool:
+    """Return whether the text of a conversation contains a credential. A line with the placeholder doesn't."""
+    lines = [line for line in text.split("\n") if "${secret}" not in line]
+    return any(_LOGIN_COMMAND.search(line) or is_sent_secret(line) for line in lines)
 
 
 def is_sent_secret(text: str) -> bool:

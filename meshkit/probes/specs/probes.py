@@ -15,9 +15,8 @@ from meshkit.config import file
 from meshkit.config.duration import format_duration
 from meshkit.config.problem import Problem, Where, create_usage_error
 from meshkit.config.schema_base import describe_unknown, format_value
-from meshkit.probes import mechanisms
 from meshkit.probes.layers import LAYERS
-from meshkit.probes.probe import DEFAULT_TIMEOUT_S
+from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (
     CRON_INTERVALS_S,
     CRON_JOB_FROM_S,
@@ -28,7 +27,7 @@ from meshkit.probes.probe_spec import (
     ScheduleSpec,
 )
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.specs import node_entries, probe_budget, probe_schema
+from meshkit.probes.specs import node_entries, probe_budget, probe_fields, probe_schema
 from meshkit.probes.specs.probe_schema import KINDS, MECHANISMS
 
 DEFAULT = ProbeSpec(LAYER_PROBES)
@@ -37,6 +36,7 @@ DEFAULT = ProbeSpec(LAYER_PROBES)
 MIN_PATH_S = 30.0
 
 WITHOUT_CERTIFICATE = frozenset({"tcp", "udp", "icmp", "path", "dns", "mysql"})
+_FOR_CERTIFICATES = "use a tls probe, which also supports starttls"
 _EXAMPLE = "show an example: meshkit probe schedule --help"
 
 
@@ -145,10 +145,8 @@ def _create_spec(entry: Any) -> ProbeSpec:
     if kind == SERVICE:
         target = {"service": entry.service} | ({"as": entry.as_} if entry.as_ else {})
     elif kind != LAYER_PROBES:
-        below = getattr(entry, kind)
-        target = {name: getattr(below, name) for name in type(below).model_fields if name in below.model_fields_set}
-        made = {name: tuple(value) if isinstance(value, list) else value for name, value in target.items()}
-        mechanisms.get_target_class(kind)(**made)
+        target = probe_fields.get_values(getattr(entry, kind))
+        create_target(kind, target)
     return ProbeSpec(
         name=entry.name,
         kind=kind,
@@ -160,6 +158,8 @@ def _create_spec(entry: Any) -> ProbeSpec:
         timeout_s=entry.timeout,
         expect=entry.expect,
         by=entry.by,
+        retries=entry.retries,
+        labels=entry.labels,
     )
 
 
@@ -168,7 +168,7 @@ def _check_spec(wanted: ProbeSpec, where: Where, *, scheduled: bool) -> Iterator
     if wanted.kind != "dns" and any(text.startswith("resolves") for text in wanted.expect):
         yield Problem((*where, "expect"), 'only dns probes support the expectation "resolves to"')
     if wanted.kind in WITHOUT_CERTIFICATE and any(text.startswith("certificate") for text in wanted.expect):
-        yield Problem((*where, "expect"), f"{wanted.kind} probes don't receive a certificate")
+        yield Problem((*where, "expect"), f"{wanted.kind} probes don't receive a certificate", _FOR_CERTIFICATES)
     if wanted.kind in MECHANISMS and len(wanted.destinations) > 1:
         yield Problem((*where, "to"), "a target can be in only one datacenter", "keep only one datacenter")
     if wanted.kind == LAYER_PROBES and len(wanted.sources) == 1 and wanted.sources == wanted.destinations:
@@ -179,8 +179,19 @@ def _check_spec(wanted: ProbeSpec, where: Where, *, scheduled: bool) -> Iterator
         )
     if wanted.by and (obstacle := node_entries.find_obstacle(wanted, scheduled=scheduled)):
         yield Problem((*where, "by"), obstacle, "remove the key by")
+    yield from _check_references(wanted, where, scheduled=scheduled)
     if scheduled:
         yield from _check_times(wanted, where)
+
+
+def _check_references(wanted: ProbeSpec, where: Where, *, scheduled: bool) -> Iterator[Problem]:
+    for keys, reference in wanted.find_references().items():
+        inner = (*where, wanted.kind, *keys)
+        if scheduled and not reference.secret:
+            hint = "store the value in a Secret in the agent's namespace, and use {secret: NAME, key: KEY}"
+            yield Problem(inner, "scheduled probes can't read files or variables", hint)
+        elif reference.secret and LOCAL in wanted.sources:
+            yield Problem(inner, "this machine has no Secrets", "use {file: PATH} or {env: NAME}")
 
 
 def _check_times(wanted: ProbeSpec, where: Where) -> Iterator[Problem]:
@@ -204,7 +215,7 @@ def _format_problem(problem: Problem) -> str:
     if not inner:
         return problem.text
     if len(inner) > 1:
-        return f"--target {inner[1]}: {problem.text}"
+        return f"--target {'.'.join(key for key in inner[1:] if not key.isdigit())}: {problem.text}"
     if inner[0] in MECHANISMS:
         return f"{inner[0]} probe: {problem.text.removeprefix(f'{inner[0]}: ')}"
     return f"--{'layer' if inner[0] == LAYER_PROBES else inner[0]}: {problem.text}"

@@ -9,20 +9,19 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, get_args
-
-from pydantic import TypeAdapter, ValidationError
+from typing import Any
 
 from meshkit.config.duration import parse_option
 from meshkit.config.schema_base import describe_unknown
 from meshkit.errors import UsageError
 from meshkit.model.federation import host_port, is_address
+from meshkit.probes.probe import get_longest_s
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_fields, probes, service_location
 from meshkit.probes.specs.probe_schema import MECHANISMS
 from meshkit.probes.specs.service_location import Address, ServiceLocation
+from meshkit.probes.specs.target_options import HELP, parse_target
 
-HELP = "meshkit probe run --help"
 MAX_PROBES = 1_000_000
 MIN_INTERVAL_S = 0.001
 MAX_INTERVAL_S = 3600.0
@@ -84,6 +83,12 @@ class Pace:
     count: int | None = None
     for_s: float | None = None
     may_repeat: bool = field(default=True, compare=False)
+    retries: int = 0
+
+    @property
+    def longest_s(self) -> float:
+        """The seconds that a probe can take with all retries."""
+        return get_longest_s(self.timeout_s, self.retries)
 
 
 def parse_pace(  # noqa: PLR0913 - the options of the command
@@ -94,6 +99,7 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
     duration: str | float = "",
     rate: float | None = None,
     timeout: str | float = "",
+    retries: int = 0,
     from_nodes: bool = False,
 ) -> Pace:
     """Return the options as numbers, or raise UsageError."""
@@ -116,8 +122,8 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
     timeout_s = parse_option("--timeout", timeout, MIN_TIMEOUT_S, MAX_TIMEOUT_S)
     if duration != "":
         for_s = parse_option("--for", duration, MIN_RUN_S, MAX_RUN_S)
-        return Pace(interval_s, timeout_s, for_s=for_s)
-    return Pace(interval_s, timeout_s, count or usual_count, may_repeat=count is not None)
+        return Pace(interval_s, timeout_s, for_s=for_s, retries=retries)
+    return Pace(interval_s, timeout_s, count or usual_count, may_repeat=count is not None, retries=retries)
 
 
 def create_spec(
@@ -129,6 +135,7 @@ def create_spec(
     entry = _entry(arguments, destinations, {s.service for s in sources if s.service})
     places = [d.datacenter for d in destinations if isinstance(d, ServiceLocation)]
     entry |= {key: value for key, value in (("from", [s.datacenter for s in sources]), ("to", places)) if value}
+    entry["retries"] = timing.retries
     if expect:
         entry["expect"] = list(expect)
     found = probes.from_arguments(entry, datacenters, timing.interval_s, timing.timeout_s, HELP)
@@ -198,7 +205,7 @@ def _mechanism(arguments: ProbeRequest, address: Address) -> dict[str, Any]:
         )
     if arguments.layers:
         raise UsageError("--layer can't be combined with --mechanism or an address", hint="remove --layer")
-    return {"name": name, name: {**_fields(name, address.fields), **_target(name, arguments.target)}}
+    return {"name": name, name: {**_fields(name, address.fields), **parse_target(name, arguments.target)}}
 
 
 def _fields(mechanism: str, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -208,31 +215,6 @@ def _fields(mechanism: str, given: Mapping[str, Any]) -> dict[str, Any]:
         scheme = "https" if given.get("port") == HTTPS_PORT else "http"
         return {"url": f"{scheme}://{host}:{given['port']}/" if "port" in given else f"{scheme}://{host}/"}
     return {HOST_FIELDS.get(mechanism, key) if key == "host" else key: value for key, value in given.items()}
-
-
-def _target(mechanism: str, given: Sequence[str]) -> dict[str, Any]:
-    """Return the values of ``--target``, converted to the types of the mechanism's fields."""
-    types = probe_fields.get_field_types(mechanism)
-    hint = f"use a field of {mechanism}: {', '.join(types)}"
-    found: dict[str, Any] = {}
-    for text in given:
-        key, equals, value = text.partition("=")
-        if not equals:
-            raise UsageError(f"--target {text}: expected KEY=VALUE", hint=hint)
-        if key not in types:
-            raise UsageError(f"--target {key}: {describe_unknown(key, list(types), 'field')}", hint=hint)
-        kinds = get_args(types[key])
-        converted = _convert(key, value, kinds[0] if kinds else types[key])
-        found[key] = [*found.get(key, ()), converted] if kinds else converted
-    return found
-
-
-def _convert(key: str, value: str, kind: Any) -> Any:
-    try:
-        return TypeAdapter(kind).validate_python(value)
-    except ValidationError:
-        what = {int: "a whole number", bool: "true or false"}.get(kind, "a number")
-        raise UsageError(f"--target {key}: expected {what}, not {value}", hint=f"see {HELP}") from None
 
 
 def get_target(target: Mapping[str, Any]) -> str:

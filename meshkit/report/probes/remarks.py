@@ -9,7 +9,15 @@ from meshkit.probes.expect import Verdict
 from meshkit.probes.layers import LAYERS, sort_probes
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
-from meshkit.probes.reasons import INCOMPLETE_ANSWERS, OK, REASONS, WRONG_ANSWERS, WRONG_DNS_ANSWERS, format_one_line
+from meshkit.probes.reasons import (
+    INCOMPLETE_ANSWERS,
+    OK,
+    REASONS,
+    UNTESTED,
+    WRONG_ANSWERS,
+    WRONG_DNS_ANSWERS,
+    format_one_line,
+)
 from meshkit.report.formatting import count
 
 STATES: dict[TargetState, str] = {
@@ -29,6 +37,9 @@ CONNECTED_STATES: dict[TargetState, str] = {
     "unknown": "path or target down: connects from {sources}, but gets no complete answer",
 }
 """Texts for targets that accept connections, but then hang or close them."""
+UNTESTED_STATES: dict[TargetState, str] = dict.fromkeys(
+    STATES, "not tested from {sources}, because a secret, the OAuth2 server or the proxy failed"
+)
 
 
 def remarks(report: ProbeReport) -> Iterator[str]:
@@ -52,6 +63,9 @@ def list_problems(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     yield from _list_unreachable(report)
     for agent, why in sorted(report.unhealthy.items()):
         yield "!", f"agent {agent}", f"unhealthy: {why}; its samples are marked *"
+    for series, summary in report.summaries.items():
+        if summary.fault and not summary.failed:
+            yield "!", str(series), summary.fault
     yield from _doubts(report)
     for note in report.notes:
         yield "~", "", note
@@ -144,7 +158,11 @@ def _choose_texts(report: ProbeReport, status: TargetStatus) -> dict[TargetState
     series = (Series(source, status.destination, status.service, status.probe) for source in status.sources)
     reasons = [report.summaries[each].reasons.keys() if each in report.summaries else set() for each in series]
     answers = WRONG_DNS_ANSWERS if status.probe == "dns" else WRONG_ANSWERS
-    for wanted, texts in ((answers, ANSWERED_STATES), (INCOMPLETE_ANSWERS, CONNECTED_STATES)):
+    for wanted, texts in (
+        (answers, ANSWERED_STATES),
+        (INCOMPLETE_ANSWERS, CONNECTED_STATES),
+        (UNTESTED, UNTESTED_STATES),
+    ):
         if all(wanted & each for each in reasons):
             return texts
     return STATES

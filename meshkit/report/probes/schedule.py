@@ -8,7 +8,7 @@ from typing import Any
 from meshkit.config import duration
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_budget
 from meshkit.probes.specs.request import get_target
 
@@ -70,6 +70,15 @@ def describe_webhook(webhook: Webhook | None) -> str:
     return f"notifications go to {webhook}" if webhook else "the schedule has no webhook, so it sends no notifications"
 
 
+def describe_secrets(wanted: Sequence[ProbeSpec]) -> list[str]:
+    """Return a line for each Secret, with the entries that use it."""
+    users: dict[str, list[str]] = {}
+    for entry in wanted:
+        for name in sorted({reference.secret for reference in entry.find_references().values()}):
+            users.setdefault(name, []).append(entry.name)
+    return [f"the agents may read Secret {name} for {', '.join(entries)}" for name, entries in users.items()]
+
+
 def as_json(wanted: Sequence[ProbeSpec]) -> list[dict[str, Any]]:
     """Return the entries for JSON. An empty ``from`` means all datacenters."""
     return [
@@ -83,7 +92,7 @@ def as_json(wanted: Sequence[ProbeSpec]) -> list[dict[str, Any]]:
             "every_s": entry.every_s,
             "timeout_s": entry.timeout_s,
             "expect": list(entry.expect),
-            **({"by": entry.by} if entry.by else {}),
+            **{key: getattr(entry, key) for key in OPTIONAL_KEYS if getattr(entry, key)},
         }
         for entry in wanted
     ]

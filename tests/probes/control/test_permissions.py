@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.probes.control import runs
+from meshkit.probes.control import run_reports
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
@@ -15,7 +15,7 @@ from meshkit.probes.summary import Summary
 def _outcome(source: str, reason: str) -> ProbeReport:
     window = Summary(Series(source, "eks", "eks", "path"), 0.0, 1.0)
     window.add(Sample(reason))
-    return runs.create_report("mesh", [window], {}, began=0.0, missing={}, floors={}, notes=["before"])
+    return run_reports.create_report("mesh", [window], {}, began=0.0, missing={}, floors={}, notes=["before"])
 
 
 def test_note_names_option_in_mesh_yaml() -> None:

@@ -13,7 +13,9 @@ from threading import Thread
 import pytest
 
 from linux_only import needs_linux
-from meshkit.probes.mechanisms.tcp import RESENT_RTT_ERROR_S, TcpTarget, connect
+from meshkit.probes.mechanisms.connections import connect
+from meshkit.probes.mechanisms.handshakes import RESENT_RTT_ERROR_S
+from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import get_errno_reason
 from meshkit.probes.sample import Sample

@@ -5,13 +5,16 @@ from __future__ import annotations
 import hashlib
 import html
 import json
-from dataclasses import dataclass, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from meshkit.pods.inside.prometheus import Labels
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.outage import Outage
+from meshkit.probes.probe import Series
 from meshkit.redaction.messages import redact, shorten
 
 MAX_SLACK_TEXT = 3000
@@ -86,6 +89,7 @@ class Sender:
     cluster: str
     federation: str
     selection: str
+    labels: Mapping[Series, Labels] = field(default_factory=dict)
 
     def create_first(self, outage: Outage, now: float) -> Message:
         """Return the message for the start of an outage."""
@@ -97,6 +101,7 @@ class Sender:
             "layer": outage.layer,
             "kind": outage.kind,
             "began": _format_time(outage.began),  # a path can have two alerts at once
+            **dict(self.labels.get(series, ())),
         }
         if outage.kind == "unmet":
             labels["expectation"] = outage.reason
@@ -135,7 +140,9 @@ class Sender:
         )
 
     def _describe(self, outage: Outage, now: float) -> list[str]:
-        details = (f"  {line}" for line in texts.list_details(outage, now))
+        details = [f"  {line}" for line in texts.list_details(outage, now)]
+        if pairs := sorted({pair for each in outage.episodes for pair in self.labels.get(each.series, ())}):
+            details.append(f"  labels: {', '.join(map('='.join, pairs))}")
         return [redact(line) for line in (texts.describe(outage, now, has_mesh=bool(self.federation)), *details)]
 
     def _create_labels(self, name: str, severity: str) -> dict[str, str]:

@@ -9,6 +9,7 @@ import math
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from time import monotonic, time
 from typing import Any
 
@@ -17,7 +18,7 @@ from meshkit.pods.inside.log import log_event
 from meshkit.probes.agent import config
 from meshkit.probes.agent.config_maps import ConfigMapClient
 from meshkit.probes.agent.expectations import ExpectationState
-from meshkit.probes.agent.job_results import Job
+from meshkit.probes.agent.job_results import Job, merge_labels
 from meshkit.probes.agent.outages.changes import ChangeReader
 from meshkit.probes.agent.outages.effects import read_effects
 from meshkit.probes.agent.outages.ledger import RECENT_S, Ledger
@@ -92,7 +93,8 @@ class OutageTasks:
                 ledger.recorder.add(*self._unread.popleft())
             if states is not None:
                 ledger.recorder.set_expectations(states)
-            over = ledger.update(self._settings.webhook, create_sender(self._config, self._settings))
+            sender = replace(create_sender(self._config, self._settings), labels=merge_labels(schedule, jobs))
+            over = ledger.update(self._settings.webhook, sender)
             self._storage.past.add(over.as_json())
             self._ledger = ledger
         return TICK_S

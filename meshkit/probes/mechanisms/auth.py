@@ -1,0 +1,163 @@
+"""Log in to HTTP and gRPC targets, also with a token from OAuth2's client credentials grant (RFC 6749, 4.4).
+
+A task of its own requests the token, so that its time is in no probe's phases. Probes with equal settings share it.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Generator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from time import monotonic
+from typing import Any
+from urllib.parse import parse_qsl, quote_plus, urlencode
+
+from meshkit.probes.http_fields import Fields
+from meshkit.probes.logins import Login, format_basic
+from meshkit.probes.loop import Expired, Steps, Wait, wait_until
+from meshkit.probes.mechanisms.http_client import HttpClient
+from meshkit.probes.mechanisms.request import build_request, parse_url
+from meshkit.probes.mechanisms.response import Body, HttpResponse
+from meshkit.probes.mechanisms.secure import Peer
+from meshkit.probes.mechanisms.tls_options import TlsOptions
+from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
+from meshkit.probes.route import Route
+from meshkit.probes.sample import Sample
+from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.secret_values import Token
+
+TIMEOUT_S = 10.0
+PAUSE_S = 2.0
+"""Minimum time between requests after a failure or a refused token, so that probes don't flood the server."""
+
+MAX_BYTES = 65536
+USUAL_LIFETIME_S = 3600.0
+RENEW_SHARE = 0.5
+USABLE_SHARE = 0.9
+"""Shares of a token's lifetime after which a probe requests the next token, and after which it waits for that one."""
+
+HEADERS = ("Content-Type: application/x-www-form-urlencoded", "Accept: application/json")
+WRONG_LOGIN = (400, 401, 403)
+ERRORS = re.compile(r"invalid_(request|client|grant|scope|target)|unauthorized_client|unsupported_grant_type")
+"""The codes of RFC 6749, 5.2 and RFC 8707. Other text of the server could contain the secret."""
+
+FAILED = "oauth_failed"
+
+
+@dataclass(frozen=True)
+class OAuth2:
+    """A client of an OAuth2 server. ``roots`` are the trusted certificates for ``token_url``."""
+
+    token_url: str
+    client_id: str
+    client_secret: SecretReference
+    scopes: tuple[str, ...] = ()
+    parameters: dict[str, str] = field(default_factory=dict)
+    roots: str | SecretReference = ""
+
+    def __post_init__(self) -> None:
+        parse_url(self.token_url)
+
+    @cached_property
+    def key(self) -> str:
+        """The key in ``ProbeResources.tokens``."""
+        return repr(self)
+
+    def get_token(self, resources: ProbeResources, record: Sample, route: Route | None) -> Generator[Wait, Any, str]:
+        """Return a valid token, and request another one if it is due."""
+        secret = resources.secrets.get_line(record, self.client_secret)
+        token = resources.tokens[self.key]
+        if token.client_secret != secret:
+            token = Token(client_secret=secret)
+            resources.tokens[self.key] = token
+        now = monotonic()
+        if now >= token.renew_at and not token.is_requested:
+            token.is_requested = True
+            token.requested_at = now
+            own = Sample(has_sent_secret=True)
+            steps = self._request_token(resources, own, route, token)
+            deadline = now + max(TIMEOUT_S, record.timeout_s)
+            resources.loop.spawn_background(steps, own, deadline, partial(_end_request, token))
+        if now >= token.expires_at:
+            try:
+                yield from wait_until(lambda: not token.is_requested)
+            except Expired:
+                raise ProbeFailed(FAILED, "token_url did not answer in time") from None
+            if token.error:
+                raise ProbeFailed(FAILED, token.error)
+        return token.value
+
+    def _request_token(self, resources: ProbeResources, record: Sample, route: Route | None, token: Token) -> Steps:
+        """Send the login in a header, and after a refusal in the form, because some servers accept only that."""
+        scope = {"scope": " ".join(self.scopes)} if self.scopes else {}
+        form = {"grant_type": "client_credentials", **scope, **self.parameters}
+        in_header = (("authorization", format_basic(quote_plus(self.client_id), quote_plus(token.client_secret))),)
+        in_form = {"client_id": self.client_id, "client_secret": token.client_secret}
+        for fields, values in ((in_header, form), ((), form | in_form)):
+            request = build_request("POST", self.token_url, HEADERS, urlencode(values)).add_fields(fields)
+            client = HttpClient(Peer(request.host, request.port, route), TlsOptions(roots=self.roots))
+            try:
+                answer = yield from client.send(resources, record, request, Body(MAX_BYTES, MAX_BYTES))
+            except ProbeFailed as error:  # the loop wouldn't report a spared request
+                raise ProbeFailed(FAILED, describe_failure(error.reason, error.detail)) from error
+            if answer.status not in WRONG_LOGIN:
+                break
+        token.value, lifetime_s = _parse_token(answer)
+        token.renew_at = token.requested_at + RENEW_SHARE * lifetime_s
+        token.expires_at = token.requested_at + USABLE_SHARE * lifetime_s
+
+
+def _end_request(token: Token, sample: Sample) -> None:
+    token.is_requested = False
+    token.error = ""
+    if not sample.ok:
+        token.error = format_one_line(
+            f"the request to token_url failed: {describe_failure(sample.reason, sample.detail)}"
+        )
+        token.renew_at = monotonic() + PAUSE_S
+
+
+def _parse_token(answer: HttpResponse) -> tuple[str, float]:
+    """Return the token and its lifetime in seconds. Some servers answer with a form instead of JSON."""
+    text = answer.body.decode(errors="replace")
+    try:
+        found = dict(json.loads(text))
+    except (ValueError, TypeError, RecursionError):
+        found = dict(parse_qsl(text))
+    value = found.get("access_token")
+    if answer.status not in range(200, 300) or not isinstance(value, str) or not re.fullmatch(r"[!-~]+", value):
+        code = ERRORS.fullmatch(str(found.get("error")))
+        raise ProbeFailed(FAILED, f"status {answer.status}, {code[0] if code else 'no token'}")
+    with suppress(KeyError, TypeError, ValueError, OverflowError):
+        if (lifetime_s := float(found["expires_in"])) > 0:
+            return value, lifetime_s
+    return value, USUAL_LIFETIME_S
+
+
+@dataclass(frozen=True)
+class Auth(Login):
+    """The login of a probe."""
+
+    oauth2: OAuth2 | None = None
+
+    def _list_methods(self) -> list[str]:
+        return [*super()._list_methods(), *(["oauth2"] if self.oauth2 else [])]
+
+    def log_in(self, resources: ProbeResources, record: Sample, route: Route | None) -> Generator[Wait, Any, Fields]:
+        """Return the headers for a request."""
+        fields = self.create_fields(resources.secrets, record, "authorization")
+        if self.oauth2:
+            token = yield from self.oauth2.get_token(resources, record, route)
+            return *fields, ("authorization", f"Bearer {token}")
+        return fields
+
+    def note_refusal(self, resources: ProbeResources) -> None:
+        """Replace an OAuth2 token soon, because the target has refused it."""
+        if self.oauth2:
+            token = resources.tokens[self.oauth2.key]
+            token.renew_at = min(token.renew_at, token.requested_at + PAUSE_S)
+            token.expires_at = min(token.expires_at, token.renew_at)

@@ -1,0 +1,187 @@
+"""Test logins, OAuth2 tokens and client certificates, and where they must not go."""
+
+import base64
+import itertools
+import json
+import os
+import ssl
+import threading
+from urllib.parse import parse_qsl
+
+import pytest
+
+from meshkit.probes.mechanisms import auth
+from probes import http2_server, responders
+from probes.authority import Authority, server_context
+from probes.sites import redirect, reply, serve_site
+
+CANARY = "zq7"
+"""Too short and too plain for any redaction."""
+SECRET = {"env": "SECRET"}
+CLIENT = {"cert": {"env": "CERT"}, "key": {"env": "KEY"}}
+
+
+@pytest.fixture(autouse=True)
+def secret(prober):
+    prober.set_secrets(SECRET=f"{CANARY}\n")
+
+
+def basic(pair):
+    return f"Basic {base64.b64encode(pair.encode()).decode()}"
+
+
+@pytest.mark.parametrize(
+    ("login", "header", "value"),
+    [
+        ({"bearer": SECRET}, "Authorization", f"Bearer {CANARY}"),
+        ({"user": "jürgen", "password": SECRET}, "Authorization", basic(f"jürgen:{CANARY}")),
+        ({"user": SECRET, "password": SECRET}, "Authorization", basic(f"{CANARY}:{CANARY}")),
+        ({"headers": {"X-Api-Key": SECRET}}, "X-Api-Key", CANARY),
+    ],
+)
+def test_login_and_its_cookie_stay_with_origin(prober, login, header, value):
+    with serve_site(reply(401)) as other:
+        pages = {"/": redirect("/next", "Set-Cookie: id=1"), "/next": redirect(other.url)}
+        with serve_site(pages) as site:
+            sample = prober.run("http", url=site.url, auth=login)
+    assert [(each.headers[header], each.headers["Cookie"]) for each in site.requests] == [
+        (value, None),
+        (value, "id=1"),
+    ]
+    assert [(each.headers[header], each.headers["Cookie"]) for each in other.requests] == [(None, None)]
+    assert sample.detail.endswith("401, after a redirect to another origin, which gets no credentials")
+
+
+def test_secret_body_does_not_follow_redirect(prober):
+    with serve_site(reply()) as other, serve_site(redirect(other.url, status=307)) as site:
+        sample = prober.run("http", url=site.url, method="POST", body=SECRET)
+    assert (sample.reason, site.requests[0].body, other.requests) == ("http_redirects", f"{CANARY}\n".encode(), [])
+
+
+@pytest.mark.parametrize(
+    ("answer", "options"),
+    [
+        (CANARY.encode(), {}),
+        (redirect(f"/{CANARY}"), {"redirects": 0}),
+        (redirect(f"ftp://{CANARY}"), {}),
+        (redirect(f"http://{CANARY}..x/"), {}),
+        ({"/": redirect(f"/{CANARY}"), f"/{CANARY}": reply()}, {}),
+        (reply(200, json.dumps({"a": CANARY})), {"checks": [{"json": "a", "equals": "b"}]}),
+        (reply(200, "", f"A: {CANARY}"), {"checks": [{"header": "A", "equals": "b"}]}),
+    ],
+)
+def test_echoed_secret_is_in_no_result(prober, answer, options):
+    with serve_site(answer) as site:
+        sample = prober.run("http", url=site.url, auth={"bearer": SECRET}, **options)
+    assert sample.detail or sample.answers
+    assert CANARY not in repr(sample)
+
+
+def test_grpc_sends_token_and_hides_echo(prober):
+    def echo(connection, stream, headers, body):
+        status = "16" if headers["authorization"] == f"Bearer {CANARY}" else "2"
+        fields = [("grpc-status", status), ("grpc-message", CANARY)]
+        http2_server.answer(200, headers=fields)(connection, stream, headers, body)
+
+    with responders.tcp(http2_server.serve(echo)) as port:
+        sample = prober.run("grpc", host="127.0.0.1", port=port, auth={"bearer": SECRET})
+    assert sample.detail == "UNAUTHENTICATED <hidden>"
+
+
+@pytest.mark.parametrize("reference", [SECRET, {"env": "PATH"}, {"file": __file__}])
+def test_prober_sends_no_line_break_and_follows_no_reference(prober, reference):
+    prober.set_secrets(SECRET="a\r\nHost: b")
+    with serve_site(reply()) as site:
+        sample = prober.run("http", url=site.url, auth={"bearer": reference})
+    assert (sample.reason, site.requests) == ("no_credentials", [])
+
+
+def issue(**more):
+    numbers = itertools.count(1)
+    return lambda _: reply(200, json.dumps({"access_token": f"t{next(numbers)}", **more}))
+
+
+def oauth(server, **more):
+    return {"oauth2": {"token_url": server.url, "client_id": "a b", "client_secret": SECRET, **more}}
+
+
+def list_tokens(site):
+    return [each.headers["Authorization"].removeprefix("Bearer ") for each in site.requests]
+
+
+def test_token_lasts_until_expiry_refusal_or_rotation(prober, monkeypatch):
+    real = auth.monotonic
+    with serve_site(issue(expires_in="100")) as server, serve_site({"/": reply(), "/no": reply(401)}) as site:
+        login = oauth(server, scopes=["read", "write"], parameters={"audience": "shop"})
+        for later_s, path in [(0, "/"), (10, "/"), (100, "/"), (110, "/no"), (110, "/")]:
+            monkeypatch.setattr(auth, "monotonic", lambda later_s=later_s: real() + later_s)
+            prober.run("http", url=site.url + path, auth=login)
+        prober.set_secrets(SECRET="other")
+        assert prober.run("http", url=site.url, auth=login).ok
+    assert list_tokens(site) == ["t1", "t1", "t2", "t2", "t3", "t4"]
+    assert server.requests[0].headers["Authorization"] == basic(f"a+b:{CANARY}")
+    assert server.requests[0].body == b"grant_type=client_credentials&scope=read+write&audience=shop"
+
+
+def test_valid_token_outlasts_hanging_server(prober, monkeypatch):
+    real = auth.monotonic
+    ended = threading.Event()
+    pages = {"/": issue(expires_in=1000)}
+    with serve_site(pages) as server, serve_site(reply()) as site:
+        assert prober.run("http", url=site.url, auth=oauth(server)).ok
+        pages["/"] = lambda _: ended.wait() and b""
+        monkeypatch.setattr(auth, "monotonic", lambda: real() + 600)
+        assert prober.run("http", url=site.url, auth=oauth(server)).ok
+        monkeypatch.setattr(auth, "monotonic", lambda: real() + 1000)
+        assert prober.run("http", url=site.url, auth=oauth(server), timeout_s=0.1).reason == "oauth_failed"
+        ended.set()
+
+
+def test_server_can_require_login_in_form(prober):
+    def answer(request):
+        is_known = dict(parse_qsl(request.body.decode())).get("client_secret") == CANARY
+        return reply(200, "access_token=t") if is_known else reply(401)
+
+    with serve_site(answer) as server, serve_site(reply()) as site:
+        prober.run("http", url=site.url, auth=oauth(server))
+    assert list_tokens(site) == ["t"]
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [reply(500, f'{{"error": "{CANARY}"}}'), reply(200, "[1]"), reply(200, '{"access_token": "a\\nb"}'), redirect("/")],
+)
+def test_failed_token_request_is_not_repeated_at_once(prober, monkeypatch, answer):
+    monkeypatch.setattr(auth, "PAUSE_S", 1000)
+    with serve_site(answer) as server:
+        samples = [prober.run("http", url=server.url, auth=oauth(server)) for _ in range(3)]
+    assert ({each.reason for each in samples}, len(server.requests)) == ({"oauth_failed"}, 1)
+    assert CANARY not in repr(samples)
+
+
+@pytest.mark.parametrize("has_memfd", [True, False])
+def test_client_certificate_rotates_and_stays_with_origin(prober, tmp_path, monkeypatch, has_memfd):
+    if not has_memfd:
+        monkeypatch.delattr(os, "memfd_create", raising=False)
+    ca = Authority()
+    context = server_context(ca.leaf(), tmp_path, clients=ca.root)
+    context.verify_mode = ssl.CERT_OPTIONAL
+    with serve_site(reply(), context) as other, serve_site(redirect(other.url), context) as site:
+        for name in ("first", "second"):
+            leaf = ca.leaf([name])
+            prober.set_secrets(CERT=leaf.certificate, KEY=leaf.key, CA=ca.root)
+            assert prober.run("http", url=site.url, roots={"env": "CA"}, client=CLIENT).ok
+        prober.set_secrets(CERT=leaf.certificate, KEY=ca.leaf().key, CA=ca.root)
+        broken = prober.run("http", url=site.url, roots={"env": "CA"}, client=CLIENT)
+    assert [each.certificate["subjectAltName"][0][1] for each in site.requests] == ["first", "second"]
+    assert [each.certificate for each in other.requests] == [None, None]
+    assert broken.reason == "no_credentials"
+
+
+def test_tls_probe_notices_refused_certificate(prober, tmp_path, monkeypatch):
+    ca = Authority()
+    leaf = Authority("other").leaf()
+    prober.set_secrets(CERT=leaf.certificate, KEY=leaf.key)
+    monkeypatch.setattr("meshkit.probes.mechanisms.tls.ALERT_S", 10.0)
+    with responders.tls(server_context(ca.leaf(), tmp_path, clients=ca.root), responders.stay) as port:
+        assert prober.run("tls", host="127.0.0.1", port=port, roots=ca.root, client=CLIENT).reason == "tls_alert"
