@@ -50,7 +50,10 @@ def test_job_accepts_its_configuration(tmp_path: Path) -> None:
     path = tmp_path / "job.json"
     path.write_text(find(manifests, "ConfigMap", "mesh-probe-schedule-jobs")["data"]["nightly.json"])
 
-    given = config.load_config(path, config.JobConfig)
+    job = find(manifests, "CronJob", "mesh-probe-nightly")["spec"]["jobTemplate"]
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+
+    given = config.load_config(path, config.JobConfig, access=container["args"][1])
 
     assert (given.count, len(given.probes)) == (20, 1)
     assert given.identity == config.CertificateSource(

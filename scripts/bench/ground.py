@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -22,7 +23,8 @@ TICKS = os.sysconf("SC_CLK_TCK")
 class Ground:
     """A temporary folder and the processes that use it. When ``stack`` closes, all processes end."""
 
-    def __init__(self, folder: Path, stack: ExitStack) -> None:
+    def __init__(self, folder: Path, stack: ExitStack, python: str = sys.executable) -> None:
+        self.python = python
         self.folder = folder
         self.stack = stack
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import json
+import os
 import re
 import subprocess
-import sys
 import time
 import urllib.request
 from collections.abc import Callable, Sequence
@@ -105,12 +105,12 @@ def target(mechanism: str, host: str) -> dict[str, Any]:
 def drive(ground: Ground, wanted: dict[str, Any], *, core: int, namespace: str = "") -> dict[str, Any]:
     """Run meshkit's engine in its own process (``driver``), and return the results."""
     process = ground.start(
-        sys.executable, "-m", "bench.driver", core=core, namespace=namespace, cwd=PARTS.parent,
-        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+        ground.python, "-m", "bench.driver", core=core, namespace=namespace, cwd=PARTS.parent,
+        stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=os.environ | {"PYTHONPATH": str(PARTS.parents[1])},
     )  # fmt: skip
     output, _ = process.communicate(json.dumps(wanted))
     if process.returncode:
-        raise MeshkitError("meshkit's probe engine failed", detail=ground.log(Path(sys.executable).name))
+        raise MeshkitError("meshkit's probe engine failed", detail=ground.log(Path(ground.python).name))
     answer: dict[str, Any] = json.loads(output)
     return answer
 

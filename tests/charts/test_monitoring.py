@@ -182,6 +182,6 @@ def _exposed() -> set[str]:
     """Return the names of all metrics of an agent."""
     status = TargetStatus("eks", "mesh-probe-eks", "network", "up", ())
     families = [*_metrics().families(), *peer_results.families("aks", [status], "")]
-    files = ("daemon.py", "expectations.py", "node_metrics.py")
+    files = ("daemon.py", "expectations.py", "metrics.py", "node_metrics.py")
     daemon = "".join(Path(peer_results.__file__).with_name(name).read_text() for name in files)
     return {family.name for family in families} | set(re.findall(r'"(meshkit_[a-z_]+)"', daemon))

@@ -86,7 +86,12 @@ def test_example_in_help_is_valid(meshkit: Meshkit, tmp_path: Path) -> None:
     lines = meshkit("probe", "schedule", "--help").out.partition("A probes.yaml:\n")[2].partition("\nOptions:")[0]
     file = tmp_path / "probes.yaml"
     file.write_text("\n".join(line[4:] for line in lines.splitlines()))
-    assert [entry.name for entry in probes.load(file, ("aks", "eks")).entries] == ["clouds", "backend", "database"]
+    assert [entry.name for entry in probes.load(file, ("aks", "eks")).entries] == [
+        "clouds",
+        "backend",
+        "database",
+        "shop",
+    ]
 
 
 def test_run_sends_probes_and_prints_table(meshkit: Meshkit, probing: Probing) -> None:

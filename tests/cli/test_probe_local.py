@@ -25,7 +25,7 @@ def test_redirect_is_an_answer(meshkit: Meshkit) -> None:
         url = f"http://127.0.0.1:{port}/"
         result = meshkit("probe", "run", "local", url, "--count", "1", "--timeout", "1m")
     assert result.code == 1, result.err
-    assert "302" in result.out
+    assert "more than 10 redirects" in result.out
     assert "unreachable" not in result.out
     assert f"{url}/{url}" not in result.out
 

@@ -6,7 +6,7 @@ from collections.abc import Generator
 from typing import Any
 from unittest.mock import patch
 
-from meshkit.probes.mechanisms import http
+from meshkit.probes.mechanisms import http, http_client
 from meshkit.probes.reasons import OK, REASONS, ProbeFailed
 from meshkit.probes.sample import Sample
 
@@ -37,7 +37,10 @@ def probe(data: bytes, version: str, size: int = 65536) -> str:
 
     target = http.HttpTarget("http://a.test/b", "POST", body="c", version=version, contains="hello", redirects=1)
     try:
-        with patch.object(http, "open_stream", open_stream), patch.object(http, "check_alpn", lambda *_: None):
+        with (
+            patch.object(http_client, "open_stream", open_stream),
+            patch.object(http_client, "check_alpn", lambda *_: None),
+        ):
             list(target.observe(None, Sample()))
     except ProbeFailed as failure:
         reason, detail = failure.reason, failure.detail

@@ -45,6 +45,8 @@ def read_request(connection):
             raise ConnectionError
         headers = parse_headers(file)
         body = file.read(int(headers["Content-Length"] or 0))
+        while headers["Transfer-Encoding"] and (chunk := file.read(int(file.readline(), 16) + 2)[:-2]):
+            body += chunk
     return Request(*words[:2], headers, body, getattr(connection, "getpeercert", bool)())
 
 

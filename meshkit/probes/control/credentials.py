@@ -72,7 +72,7 @@ class Credentials:
             with self._lock:
                 value = _read_file(path) if path.is_file() else self._read_pipe(path)
         except (OSError, ValueError, RuntimeError) as error:
-            why = str(error.strerror).lower() if isinstance(error, OSError) else error
+            why = error.strerror if isinstance(error, OSError) else error
             raise MeshkitError(f"can't read the file: {why}", hint) from None
         if not value:
             raise MeshkitError(f"{reference} is empty", hint)

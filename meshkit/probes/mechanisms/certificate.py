@@ -6,9 +6,13 @@ The public API of ``ssl`` decodes only verified certificates. Its C module decod
 from __future__ import annotations
 
 import ssl
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from meshkit.probes.reasons import ProbeFailed, format_one_line
+
+KEPT_CERTIFICATES = 512
+"""Decoding takes longer than the rest of a probe's Python code. OpenSSL compares certificates by their content."""
 
 
 class Certificate(NamedTuple):
@@ -34,13 +38,14 @@ def get_validity(session: ssl.SSLObject) -> tuple[float, float] | None:
 
     Ignore certificates that a verified chain doesn't need.
     """
-    chain = get_presented_chain(session)
+    chain = []
     if session.context.verify_mode != ssl.CERT_NONE and session.version() is not None:
-        chain = [read_certificate(found) for found in session._sslobj.get_verified_chain() or ()] or chain  # type: ignore[attr-defined] # noqa: SLF001
-    first = min(chain, key=lambda found: found.not_after, default=None)
+        chain = [read_certificate(found) for found in session._sslobj.get_verified_chain() or ()]  # type: ignore[attr-defined] # noqa: SLF001
+    first = min(chain or get_presented_chain(session), key=lambda found: found.not_after, default=None)
     return (first.not_before, first.not_after) if first else None
 
 
+@lru_cache(maxsize=KEPT_CERTIFICATES)
 def read_certificate(certificate: Any) -> Certificate:
     """Decode an ``_ssl.Certificate``. Raise ProbeFailed if a field is invalid."""
     try:

@@ -34,4 +34,4 @@ def read(data: bytes) -> None:
         answer, why = parse_answer(data, query)
         assert (answer is None) == bool(why)
         with suppress(ProbeFailed):
-            assert why or all(map(str.isprintable, _read_records(answer)))
+            assert why or all(map(str.isprintable, _read_records(answer, ["NOERROR"])))

@@ -53,7 +53,7 @@ def test_run_follows_file(tmp_path, monkeypatch):
     ("target", "text"),
     [
         ("auth.bearer.env=canary", "--target auth.bearer: the variable is empty or not set"),
-        ("auth.bearer.file=canary", "--target auth.bearer: can't read the file: no such file or directory"),
+        ("auth.bearer.file=canary", "--target auth.bearer: can't read the file: No such file or directory"),
         ("auth.bearer.file=/dev/zero", "larger than 1 MiB"),
         (f"auth.bearer.file={__file__}", "not one line"),
         (f"roots.file={__file__}", "not PEM certificates"),
