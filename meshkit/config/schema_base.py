@@ -57,7 +57,7 @@ def problems(error: ValidationError, root: type[SchemaModel], hidden: Callable[[
     for found in error.errors(include_url=False)[: MAX_PROBLEMS + 1]:
         where = tuple(str(part) for part in found["loc"])
         text = _text(found, where, root, hidden)
-        if where and hidden(where) and "://" in where[-1]:  # a URL in the place of a key
+        if where and hidden(where) and re.search("[:= ]", where[-1]):  # a value in the place of a key
             where = where[:-1]
         yield Problem(where, text, _hint(found))
 
@@ -96,9 +96,11 @@ def _text(found: ErrorDetails, where: Where, root: type[SchemaModel], hidden: Ca
 
 
 def _hint(found: ErrorDetails) -> str:
-    """Return a hint if only quotes are wrong."""
+    """Return a hint if only quotes or spaces are wrong."""
     kind = found["type"]
     value = found["input"]
+    if kind == "extra_forbidden" and value is None and re.match(r"\w+:(?!//)", str(found["loc"][-1])):
+        return "put a space after each colon"
     if kind == "string_type" and isinstance(value, int | float):
         return "put the value in quotes"
     is_quoted = isinstance(value, str) and re.fullmatch(r"[1-9][0-9]*|true|false", value)

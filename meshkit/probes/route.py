@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -63,7 +62,7 @@ class Route(DirectRoute):
 
     def find_proxy(self, host: str, scheme: str = "https") -> Proxy | None:
         """Return the proxy for a host, or None. ``scheme`` selects the variable."""
-        if not self.proxy or _is_listed(host, self.no_proxy):
+        if not self.proxy or _is_listed(host, ",".join(self.no_proxy)):
             return None
         url = read_proxy_variable(host, scheme) if self.proxy == ENVIRONMENT else self.proxy
         proxy = _parse_proxy(url)
@@ -74,7 +73,7 @@ class Route(DirectRoute):
 
 def read_proxy_variable(host: str, scheme: str) -> str:
     """Return the URL of the proxy that the environment names for a host, or an empty string."""
-    if _is_listed(host, _read_variable("no_proxy").replace(",", " ").split()):
+    if _is_listed(host, _read_variable("no_proxy")):
         return ""
     url = _read_variable(f"{scheme}_proxy") or _read_variable("all_proxy")
     return f"http://{url}" if url and "://" not in url else url
@@ -93,10 +92,10 @@ def _parse_proxy(url: str) -> Proxy | None:
     return None
 
 
-def _is_listed(host: str, entries: Iterable[str]) -> bool:
+def _is_listed(host: str, entries: str) -> bool:
     """Return whether a host is within one of the domains or networks, as for curl's ``--noproxy``."""
     name = f".{host.lower().rstrip('.')}"
-    for entry in entries:
+    for entry in entries.replace(",", " ").split():
         with suppress(ValueError):
             if ip_address(host) in ip_network(entry, strict=False):
                 return True

@@ -152,8 +152,8 @@ class Conversation:
 
     def _create_failure(self, step: Step, if_silent: str) -> ProbeFailed:
         wanted = f"expected {step.expect or step.expect_hex!r}"
+        note = "; send doesn't end with a line break" if self._sent and not self._sent.endswith("\n") else ""
         if last := self._unread or self._skipped:
             quoted = self._record.quote(quote_start(last, 80).removeprefix("b"))
-            return ProbeFailed(UNEXPECTED, format_one_line(f"{wanted}, received {quoted}"))
-        note = "; send doesn't end with a line break" if self._sent and not self._sent.endswith("\n") else ""
+            return ProbeFailed(UNEXPECTED, format_one_line(f"{wanted}, received {quoted}{note}"))
         return ProbeFailed(if_silent, format_one_line(f"{wanted}, received nothing{note}"))

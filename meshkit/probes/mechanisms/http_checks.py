@@ -64,7 +64,7 @@ class HttpCheck(Patterns):
         if self.https is not None and (self.conditions or self.header or self.json or self.hop):
             raise ValueError("https can't be combined with other keys in one check")
         if self.https is None and not self.conditions:
-            raise ValueError(f"expected https or a condition: {', '.join(searches.CONDITIONS)}")
+            raise ValueError("expected https or a condition in the same check, as in {json: status, equals: up}")
         if self.header and self.json:
             raise ValueError("header can't be combined with json")
         if self.header and not TOKEN.fullmatch(self.header):

@@ -39,6 +39,7 @@ VERIFY_REASONS = {
 The reason for all other errors is ``tls_untrusted``.
 """
 
+OTHER_VERSION = re.compile("unsupported protocol|legacy sigalg")
 ALERT = re.compile(r"(?:SSLV3|TLSV1|TLSV13)_(?:ALERT_)?(.+)")
 """Pattern for OpenSSL's names of alerts from the other side, such as TLSV13_ALERT_CERTIFICATE_REQUIRED."""
 
@@ -159,6 +160,8 @@ def _create_failure(error: ssl.SSLError) -> ProbeFailed:
         return ProbeFailed(
             VERIFY_REASONS.get(error.verify_code, "tls_untrusted"), format_one_line(error.verify_message)
         )
+    if OTHER_VERSION.search(str(error)):
+        return ProbeFailed("tls_garbage", "the target chose an older version of TLS than tls_versions allows")
     return ProbeFailed("tls_garbage", format_one_line((error.reason or str(error)).replace("_", " ").lower()))
 
 

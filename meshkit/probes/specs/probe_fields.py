@@ -70,6 +70,18 @@ def _check_identity(value: str) -> str:
     return value
 
 
+def _check_pattern(value: str) -> str:
+    if re.search(r"\[:\^?[a-z]{4,6}:\]", value):  # Python would read [[:digit:]] as other characters
+        raise create_validation_error("Python's expressions have no classes such as [[:digit:]], so write [0-9]")
+    return value
+
+
+def _check_roots(value: str) -> str:
+    if value and "-----BEGIN" not in value:
+        raise create_validation_error(f"expected certificates in PEM format, or {REFERENCE}")
+    return value
+
+
 def _check_parameters(value: dict[str, str]) -> dict[str, str]:
     check_secrets([f"{name}: {text}" for name, text in value.items()])
     return value
@@ -126,12 +138,16 @@ SecretName = Annotated[
 ]
 SecretKey = Annotated[str, Field(pattern=r"^[-._a-zA-Z0-9]{1,253}$", description="the name of a key in the Secret")]
 ExpectedText: Any = _create_text_type(MAX_TEXT_LENGTH, is_expected_secret)
+Pattern = Annotated[ExpectedText, AfterValidator(_check_pattern)]
+Roots: Any = _create_text_type(MAX_ROOTS_LENGTH, is_expected_secret)
 BY_NAME: dict[str, Any] = {
     "host": Host,
     "name": Annotated[
         str, AfterValidator(_check_dns_name), Field(max_length=253, description="a DNS name, without scheme or port")
     ],
-    **dict.fromkeys(("contains", "matches", "not_matches", "all_match", "expect"), ExpectedText),
+    "contains": ExpectedText,
+    **dict.fromkeys(("matches", "not_matches", "all_match", "expect"), Pattern),
+    **dict.fromkeys(("header", "json"), Annotated[str, Field(min_length=1, max_length=253, description="a name")]),
     "equals": Annotated[ExpectedText, BeforeValidator(_text_of_scalar)],
     "above": Number,
     "below": Number,
@@ -149,7 +165,7 @@ BY_NAME: dict[str, Any] = {
         Field(max_length=MAX_LIST_LENGTH, description="a mapping with strings"),
         AfterValidator(_check_parameters),
     ],
-    "roots": _create_text_type(MAX_ROOTS_LENGTH, is_expected_secret),
+    "roots": Annotated[Roots, AfterValidator(_check_roots)],
     "type": Annotated[
         str, Field(pattern=r"^[A-Z][A-Z0-9]{0,14}$", description="a record type such as A, AAAA or SRV, in uppercase")
     ],

@@ -31,6 +31,8 @@ def parse_target(mechanism: str, given: Sequence[str]) -> dict[str, Any]:
         value = text.removeprefix(f"{key}=")
         if value == text:
             raise UsageError(f"--target {key}: expected KEY=VALUE", hint=_suggest_fields(kind, mechanism))
+        if mechanism == "tcp" and key == "starttls":
+            raise UsageError("--target starttls: only tls probes have this field", hint="add --mechanism tls")
         found = _merge(found, _parse(kind, [mechanism], key.split("."), value))
     return found
 
@@ -38,8 +40,9 @@ def parse_target(mechanism: str, given: Sequence[str]) -> dict[str, Any]:
 def _parse(annotation: Any, above: Sequence[str], below: Sequence[str], value: str) -> Any:
     """Return the content of the field at the keys ``above``, in which the keys ``below`` have a value."""
     if get_origin(annotation) is tuple:
-        item = _parse(get_args(annotation)[0], above, below, value)
-        return item if isinstance(item, list) else [item]
+        if not below and value.startswith("["):
+            return _read_yaml(".".join(above[1:]), value)
+        return [_parse(get_args(annotation)[0], above, below, value)]
     if not below:
         return _convert(".".join(above[1:]), value, annotation)
     name, *rest = below

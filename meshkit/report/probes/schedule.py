@@ -8,7 +8,7 @@ from typing import Any
 from meshkit.config import duration
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, SERVICE, ProbeSpec
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_budget
 from meshkit.probes.specs.request import get_target
 
@@ -92,7 +92,9 @@ def as_json(wanted: Sequence[ProbeSpec]) -> list[dict[str, Any]]:
             "every_s": entry.every_s,
             "timeout_s": entry.timeout_s,
             "expect": list(entry.expect),
-            **{key: getattr(entry, key) for key in OPTIONAL_KEYS if getattr(entry, key)},
+            **({"by": entry.by} if entry.by else {}),
+            **({"retries": entry.retries} if entry.retries else {}),
+            **({"labels": dict(entry.labels)} if entry.labels else {}),
         }
         for entry in wanted
     ]

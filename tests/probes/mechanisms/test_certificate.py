@@ -5,8 +5,8 @@ from __future__ import annotations
 import ssl
 import tempfile
 from datetime import datetime
-from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from cryptography import x509
@@ -56,7 +56,7 @@ def _decode(made: x509.Certificate) -> Any:
 @given(TIMES, TIMES, st.lists(GENERAL, max_size=5))
 def test_read_returns_same_fields_as_cryptography(begin: datetime, end: datetime, names: list[Any]) -> None:
     made = _make(min(begin, end), max(begin, end), names)
-    found = certificate.read_certificate(SimpleNamespace(get_info=lambda: _decode(made)))
+    found = certificate.read_certificate(Mock(get_info=lambda: _decode(made)))
     assert found.not_before == made.not_valid_before_utc.timestamp()
     assert found.not_after == made.not_valid_after_utc.timestamp()
     assert list(found.uris) == [n.value for n in names if isinstance(n, x509.UniformResourceIdentifier)]

@@ -134,5 +134,5 @@ def test_variables_apply_only_on_request(prober, monkeypatch):
 
 
 def test_no_proxy_matches_whole_labels():
-    route = Route(proxy="http://proxy.test:1", no_proxy=(".shop.test",))
+    route = Route(proxy="http://proxy.test:1", no_proxy=("localhost,.shop.test",))
     assert [host for host in ("shop.test", "A.Shop.test.", "myshop.test") if route.find_proxy(host)] == ["myshop.test"]

@@ -25,6 +25,10 @@ OAUTH = f"auth: {{oauth2: {{token_url: 'http://a', client_id: a, client_secret: 
         (HTTP % "auth: {bearer: {file: /a}}", "auth.bearer: scheduled probes can't read files"),
         (HTTP % "body: {env: A}", "body: scheduled probes can't read files"),
         (HTTP % "auth: {bearer: {secret: a}}", "expected {secret: NAME, key: KEY}"),
+        (HTTP % f"auth: {{bearer:{CANARY}}}", "auth: unknown key"),
+        (HTTP % "checks: [{not_matches: '[[:digit:]]'}]", "write [0-9]"),
+        (HTTP % "checks: [{header: '', matches: a}]", "header: expected a name"),
+        (HTTP % "roots: ca.pem", "PEM format, or a reference"),
         (HTTP % "auth: {}", "expected a login"),
         (HTTP % "auth: {user: a}", "both user and password"),
         (HTTP % f"auth: {{user: a, password: {REF}, bearer: {REF}}}", "password can't be combined with bearer"),
@@ -70,11 +74,13 @@ def test_dots_yaml_and_python_give_same_fields():
         "auth": {"user": "a", "password": {"file": "/p"}, "headers": {"X-Key": {"env": "K"}}},
         "checks": [{"matches": r"\d{2}ü"}, {"json": "a", "equals": True}],
         "route": {"ip": 4},
+        "statuses": [200, 204],
         "roots": {"file": "/ca"},
         "body": '{"file": "x"}',
     }
     given = ["auth.user=a", "auth.password.file=/p", "auth.headers.X-Key={env: K}", r"checks.matches=\d{2}ü"]
     given += ["checks={json: a, equals: true}", "route.ip=4", "roots={file: /ca}", 'body={"file": "x"}']
+    given += ["statuses=[200,204]"]
     assert parse_target("http", given) == fields
     assert parse_target("http", as_pairs(fields | {"roots": {"file": Path("/ca")}})) == fields
 
