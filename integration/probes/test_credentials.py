@@ -48,7 +48,7 @@ def schedule(world, folder, entries):
 
 def read_agent(world, path):
     (pod,) = world.kube[FIRST].list("Pod", NAMESPACE, selector=PROBE_SELECTOR)
-    return world.kube[FIRST].pod_get(pod["metadata"]["name"], NAMESPACE, AGENT_PORT, path)[1].decode()
+    return world.kube[FIRST].pod_get(pod["metadata"]["name"], NAMESPACE, AGENT_PORT, path)[1]
 
 
 def wait_for_success(world, label, value):

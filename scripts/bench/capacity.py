@@ -10,6 +10,8 @@ from bench.ground import PROBER_CORE, Ground
 
 TARGETS = 10_000
 INTERVAL_S = 10.0
+OVERLOAD = {"tcp": (40_000, 2000), "http": (20_000, 2000), "https": (1_000, 100)}
+"""Probes per second, and targets."""
 
 
 def targets_10k(ground: Ground, seconds: float) -> dict[str, Any]:
@@ -31,15 +33,15 @@ def targets_10k(ground: Ground, seconds: float) -> dict[str, Any]:
 
 
 def soak(ground: Ground, seconds: float) -> dict[str, Any]:
-    """Request more TCP and HTTP probes than one core can run, and count failed probes.
+    """Request more TCP, HTTP and HTTPS probes than one core can run, and count failed probes.
 
     Every failed probe is a false alarm, because all targets respond.
     """
     result = {}
-    for mechanism, asked in (("tcp", 40_000), ("http", 20_000)):
-        targets = [probers.target(mechanism, host) for host in probers.loopback(2000)]
+    for mechanism, (asked, count) in OVERLOAD.items():
+        targets = [probers.target(mechanism, host) for host in probers.loopback(count)]
         wanted = {"mechanism": mechanism, "targets": targets, "interval_s": len(targets) / asked, "timeout_s": 1.0,
-                  "for_s": seconds / 2}  # fmt: skip
+                  "for_s": seconds / len(OVERLOAD)}  # fmt: skip
         seen = probers.drive(ground, wanted, core=PROBER_CORE)
         result[mechanism] = {
             "seconds": round(seen["wall_s"], 1),

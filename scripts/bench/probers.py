@@ -104,6 +104,8 @@ def target(mechanism: str, host: str) -> dict[str, Any]:
 
 def drive(ground: Ground, wanted: dict[str, Any], *, core: int, namespace: str = "") -> dict[str, Any]:
     """Run meshkit's engine in its own process (``driver``), and return the results."""
+    if wanted["mechanism"] == "https":
+        wanted = wanted | {"mechanism": "http", "folder": str(ground.folder)}
     process = ground.start(
         ground.python, "-m", "bench.driver", core=core, namespace=namespace, cwd=PARTS.parent,
         stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=os.environ | {"PYTHONPATH": str(PARTS.parents[1])},
@@ -120,8 +122,6 @@ def meshkit(ground: Ground, load: Load) -> Score:
     targets = [target(load.mechanism, host) for host in load.hosts]
     wanted = {"mechanism": load.mechanism, "targets": targets, "interval_s": load.interval_s,
               "timeout_s": TIMEOUT_S, "for_s": load.seconds}  # fmt: skip
-    if load.mechanism == "https":
-        wanted |= {"mechanism": "http", "folder": str(ground.folder)}
     seen = drive(ground, wanted, core=PROBER_CORE)
     return Score(seen["ok"], sum(seen["reasons"].values()) - seen["ok"], seen["cpu_s"], seen["wall_s"])
 

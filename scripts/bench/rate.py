@@ -16,13 +16,13 @@ from bench.command import say
 from bench.ground import Ground
 from bench.probers import Load, Score
 
-TARGETS = 500
+TARGETS = {"tcp": 500, "http": 500, "https": 100}
 RATES = {
     "tcp": (2_000, 4_000, 6_000, 8_000, 10_000, 40_000),
     "http": (1_000, 2_500, 4_000, 20_000),
-    "https": (200, 400, 600),
+    "https": (150, 300, 600),
 }
-QUICK = {"tcp": (4_000,), "http": (2_500,), "https": (300,)}
+QUICK = {"tcp": (4_000,), "http": (2_500,), "https": (150,)}
 """Requested probes per second for each mechanism."""
 
 MAX_FAILED = 0.01
@@ -49,7 +49,7 @@ def _ladder(
     """Run a prober at each rate."""
     rungs = []
     for rate in asked:
-        score = probers.ALL[name](ground, Load(mechanism, probers.loopback(TARGETS), rate, seconds))
+        score = probers.ALL[name](ground, Load(mechanism, probers.loopback(TARGETS[mechanism]), rate, seconds))
         rungs.append(_rung(rate, score))
         say("{mechanism} {name}: asked {asked:,.0f}/s, made {made:,.0f}/s, {per_cpu_s:,.0f} per CPU second,"
             " {failed_share:.1%} failed".format(mechanism=mechanism, name=name, **rungs[-1]))  # fmt: skip
