@@ -93,3 +93,8 @@ def test_bench_diagnose_compares_meshkit_with_kubectl(lab: Lab, tmp_path: Path) 
     assert min(found["ratio"] for found in figures.values()) > 0
     assert figures["trace, healthy"]["result"] == "healthy"
     assert figures["trace, cut link"]["result"] not in ("", "healthy")
+
+
+def test_bench_expose_times_exports(tmp_path):
+    figures = run_benchmark("bench-expose", tmp_path, "exports")["exports"]
+    assert min(figures["median_s"], figures["ratio"], figures["idle"]["controller"]["memory_mb"]) > 0

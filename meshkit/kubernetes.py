@@ -146,3 +146,19 @@ def get_value(values: Any, path: str) -> Any:
 def create_namespace(name: str) -> Manifest:
     """Create the manifest of a namespace that meshkit owns."""
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": MANAGED}}
+
+
+def find_difference(wanted: Any, found: Any, path: str = "") -> str:
+    """Return the path of the first difference, or an empty string. Omit the values, because they may be secret.
+
+    Empty and missing fields are equal, because API servers may leave out empty fields.
+    """
+    if isinstance(wanted, Mapping):
+        below = found if isinstance(found, Mapping) else {}
+        inner = (find_difference(value, below.get(key), f"{path}.{key}") for key, value in wanted.items())
+        return next(filter(None, inner), "")
+    if isinstance(wanted, list) and isinstance(found, list) and len(wanted) == len(found):
+        pairs = zip(wanted, found, strict=True)
+        inner = (find_difference(mine, theirs, f"{path}.{number}") for number, (mine, theirs) in enumerate(pairs))
+        return next(filter(None, inner), "")
+    return "" if wanted == found or (not wanted and not found) else path.lstrip(".")

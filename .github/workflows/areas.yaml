@@ -24,6 +24,7 @@ jobs:
           - --area unattended
           - --area soak
           - --area databases
+          - --area exports
           - --area deploy
           - --area gitops
           - --area probes

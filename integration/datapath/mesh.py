@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from datapath.sockets import WAIT_S
 
 from meshkit.expose import proxy_config
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.endings import LOG, LOG_OPTIONS
 from meshkit.expose.pod.envoy_parts import create_address, create_extension
@@ -77,7 +78,7 @@ class Authority:
     def issue(self, place, left=timedelta(days=1)):
         """Return a certificate that expires after ``left``, which may be negative."""
         key = ec.generate_private_key(ec.SECP256R1())
-        uri = f"spiffe://{TRUST_DOMAIN}/ns/default/dc/{place.datacenter}/svc/{proxy_config.get_identity(place)}"
+        uri = f"spiffe://{TRUST_DOMAIN}/ns/default/dc/{place.datacenter}/svc/{get_identity(place)}"
         names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
         pem = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

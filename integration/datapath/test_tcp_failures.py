@@ -11,9 +11,9 @@ import pytest
 from datapath.mesh import CALLER, WAIT_S, Mesh, reserve_port, wait_for
 from datapath.sockets import Server, assert_open, describe, receive, reset
 
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
 from meshkit.expose.pod.names import CLOSED
-from meshkit.expose.proxy_config import get_identity
 from meshkit.model.exposure import Place
 
 NOTHING = describe(b"")

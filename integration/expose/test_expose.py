@@ -10,7 +10,7 @@ from federation.mesh import wait_for
 from pasting.shell import paste
 
 from hint_commands import find_commands
-from meshkit.expose.proxy_config import get_identity
+from meshkit.expose.planning.configs import get_identity
 from meshkit.model.exposure import Place
 
 pytestmark = pytest.mark.lab

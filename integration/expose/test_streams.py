@@ -37,13 +37,16 @@ def test_ends_observe_what_they_do_on_a_direct_connection(store):
     store.apply(store.far, SERVING, *create_objects(PROGRAM), service)
     store.apply(store.near, CALLING, *create_objects("sleep 9999"))
     store.expose("scripts", only_far=True)
+    compare_with_direct(
+        client=store.run(f"{PROGRAM} scripts.{CALLING} {SEEDS}", name="scripts").splitlines(),
+        read_server=lambda: store.kubectl(store.far, SERVING, "logs", "scripts").splitlines(),
+    )
+
+
+def compare_with_direct(client, read_server):
+    """Assert that the lines of both ends equal what the same scripts observe on loopback."""
     with Server() as server:
         direct = [play(create_lab_script(seed), server.connect(server.port), server.accept()) for seed in range(SEEDS)]
-
-    def read_server():
-        return store.kubectl(store.far, SERVING, "logs", "scripts").splitlines()
-
-    client = store.run(f"{PROGRAM} scripts.{CALLING} {SEEDS}", name="scripts").splitlines()
     assert len(client) == SEEDS, client
     wait_for(lambda: len(read_server()) >= SEEDS, "the server's observations")
     for end, lines in enumerate((client, read_server())):

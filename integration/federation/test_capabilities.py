@@ -10,7 +10,7 @@ from meshkit.consul import capabilities
 from meshkit.errors import UnreachableError
 from meshkit.events import ignore
 from meshkit.expose import registration
-from meshkit.expose.proxy_config import get_identity
+from meshkit.expose.planning.configs import get_identity
 from meshkit.federation import connections
 from meshkit.federation.state.state_directory import State
 from meshkit.model.exposure import Place

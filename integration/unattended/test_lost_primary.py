@@ -15,9 +15,9 @@ from expose.apps import CALLING, SERVING, Store
 from federation.mesh import wait_for
 
 import meshkit
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod import consul_values
 from meshkit.expose.pod.names import CACHE, PROXY, RULES
-from meshkit.expose.proxy_config import get_identity
 from meshkit.expose.proxy_objects import SELECTOR
 from meshkit.model.exposure import Place
 

@@ -11,6 +11,8 @@ from meshkit.api.results import Result
 from meshkit.config import tags
 from meshkit.errors import UsageError
 from meshkit.events import Note
+from meshkit.exports import installation, removal
+from meshkit.exports import verification as export_verification
 from meshkit.expose import (
     admission,
     exposures,
@@ -107,7 +109,7 @@ def set_proxies(opened: Context, namespaces: Sequence[str], settings: Sequence[s
         raise UsageError("expected a namespace and a setting", f"follow this example: {proxy_tuning.EXAMPLE}")
     places = {proxy_tuning.parse_place(opened, text) for text in namespaces}
     context = proxy_tuning.change(opened, places, settings)
-    used = places & {*find_places(context.federation.exposures)}
+    used = places & {*find_places(context.federation.all_exposures)}
     for place in sorted(places - used):
         if place in (each.place for each in context.federation.proxies):  # a reset needs no namespace
             exposures.check_namespace(context, place)
@@ -146,8 +148,12 @@ def delete(  # noqa: PLR0913 - the options of the command
 
 
 def add_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
-    """Return the steps of another operation, followed by the step for the proxies if the federation needs it."""
-    return (*steps, proxies.STEP) if proxies.is_needed(context) else steps
+    """Return the steps of another operation, followed by those for proxies and ServiceExports that are needed."""
+    if context.federation.service_exports:
+        return (*steps, installation.STEP, proxies.STEP, export_verification.STEP)
+    if not proxies.is_needed(context):
+        return steps
+    return (*steps, removal.STEP, proxies.STEP) if removal.find_unwanted(context) else (*steps, proxies.STEP)
 
 
 def _has_pending_changes(context: Context) -> bool:

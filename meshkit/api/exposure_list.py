@@ -9,6 +9,7 @@ from functools import partial
 from meshkit.api.results import ExposedService
 from meshkit.config import proxy_settings
 from meshkit.events import Note
+from meshkit.exports import reader
 from meshkit.expose import isolation, proxy_status, traffic_rules
 from meshkit.expose.pod.names import NO_PODS, READY, UNKNOWN
 from meshkit.expose.proxy_config import find_places
@@ -25,7 +26,8 @@ Paths = Sequence[ExposedEvidence]
 
 
 def list_services(context: Context) -> tuple[ExposedService, ...]:
-    """Return all exposures."""
+    """Return all exposures and exported Services."""
+    context = reader.add_exports(context)
     copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
     for error in copies.errors.values():
         context.observe(Note(f"can't read the proxies: {error.message}"))
@@ -34,7 +36,7 @@ def list_services(context: Context) -> tuple[ExposedService, ...]:
         by_exposure[each.path.exposure.name].append(each)
     return tuple(
         _describe(context, each, by_exposure[each.name], copies.newest.weights.get(each.name, {}))
-        for each in context.federation.exposures
+        for each in context.federation.services
     )
 
 
@@ -47,7 +49,7 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         exposure.service,
         ports={port.port: port.protocol for port in exposure.ports},
         states=_get_states(exposure, paths, members),
-        callers=tuple(map(str, exposure.callers)),
+        callers=tuple(str(exposure.get_origin(place)) for place in exposure.callers),
         weights=weights,
         hosts={source.datacenter: source.host for source in exposure.sources if source.host},
         hostname=exposure.hostname,
@@ -56,7 +58,9 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         survive_outage_s=exposure.outage_s or None,
         overflow_on=exposure.overflow,
         isolation={
-            str(place): isolation.UNKNOWN if found is None else isolation.get_outcome(exposure, place, found)
+            str(exposure.get_origin(place)): isolation.UNKNOWN
+            if found is None
+            else isolation.get_outcome(exposure, place, found)
             for place, found in outcomes.items()
         },
         proxies={
@@ -66,17 +70,22 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         headless=exposure.headless,
         members=members,
         problems=evaluate_exposures(summary.summarize(paths)),
+        exported=exposure.is_shared,
     )
 
 
 def _get_states(exposure: Exposure, paths: Paths, members: Mapping[str, str]) -> dict[str, str]:
     """Return the states by datacenter. Proxies report a host without an alternative as ready, without testing it."""
     if exposure.headless:
-        state = READY if READY in members.values() else min(members.values(), default="no members")
-        return dict.fromkeys(exposure.datacenters, state)
+        return {name: _get_best_state(exposure, members, name) for name in exposure.datacenters}
     states = _read_states(exposure, paths)
     is_tested = len(exposure.sources) > 1 or not exposure.sources[0].host
     return {name: state if is_tested or state != READY else "not tested" for name, state in states.items()}
+
+
+def _get_best_state(exposure: Exposure, members: Mapping[str, str], datacenter: str) -> str:
+    states = [state for name, state in members.items() if not exposure.is_shared or name.endswith(f".{datacenter}")]
+    return READY if READY in states else min(states, default="no members")
 
 
 def _get_members(exposure: Exposure, paths: Paths) -> dict[str, str]:
@@ -86,7 +95,7 @@ def _get_members(exposure: Exposure, paths: Paths) -> dict[str, str]:
     by_member = defaultdict(list)
     for each in paths:
         by_member[each.path.exposure.member].append(each)
-    problems = paths[0].destination.members.get(exposure.name, {})
+    problems = paths[0].destination.members.get(exposure.name, {}) if paths else {}
     states = {}
     for part in exposure.split():
         (state,) = _read_states(part, by_member[part.member]).values()

@@ -15,6 +15,7 @@ from meshkit.federation.caller import Caller
 from meshkit.federation.charts.official.network import BlockedError
 from meshkit.federation.desired import desired_state
 from meshkit.federation.desired.desired_state import DesiredState
+from meshkit.federation.desired.merge import switch_exports
 from meshkit.model.federation import LIGHT_CHART, Federation
 
 Offer = Callable[[MeshkitError], None]
@@ -37,6 +38,7 @@ class FederateRequest:
     canary: str
     parallel: int
     settings: Mapping[str, Any]
+    service_exports: bool | None = None
     other_options: Sequence[str] = ()
     """Words of the command line that the fields above don't contain, for the command in a hint."""
 
@@ -72,7 +74,7 @@ def _read_desired_state(caller: Caller, request: FederateRequest) -> DesiredStat
     found = desired_state.read(caller, clusters, request.file, request.name, request.settings)
     wanted = found.federation
     wanted = replace(wanted, gitops=request.gitops or wanted.gitops, dns=request.dns or wanted.dns)
-    return replace(found, federation=wanted)
+    return replace(found, federation=switch_exports(wanted, is_wanted=request.service_exports))
 
 
 def _needs_official_chart(wanted: Federation) -> bool:
@@ -114,6 +116,7 @@ def _list_arguments(request: FederateRequest) -> Iterator[str]:
         "chart": "" if request.file else LIGHT_CHART,
         "gitops": request.gitops,
         "dns": request.dns,
+        "service_exports": request.service_exports,
         "share_ca_key": bool(request.shared),
         "canary": request.canary,
         "parallel": request.parallel if request.parallel > 1 else None,

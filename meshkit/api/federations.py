@@ -10,6 +10,7 @@ from meshkit.api import exposing
 from meshkit.api.results import Result
 from meshkit.errors import MeshkitError
 from meshkit.events import Note, ignore
+from meshkit.exports import preflight, removal, workloads
 from meshkit.expose import proxy_config, proxy_objects, verification
 from meshkit.federation import deadlines, lock, node_loss, runner, shared_state
 from meshkit.federation.caller import Caller
@@ -25,8 +26,10 @@ from meshkit.federation.runner import STEPS
 from meshkit.federation.steps import trust
 from meshkit.federation.upgrade.plan import keep_release_series
 from meshkit.fleet import clients, deletion_plans
+from meshkit.kubernetes import create_namespace
 from meshkit.model.changes import StepResult
 from meshkit.model.federation import Datacenter, Federation
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan
 
@@ -56,12 +59,16 @@ def federate(  # noqa: PLR0913 - the options of the command
             if dc.context not in found.named:
                 caller.observe(Note("not named in this command; stays in the federation", dc.name))
         context, exposed = exposing.add_requests(caller, context, wanted.expose)
-        deletions = dropped_objects.list_deletions(context)
+        context = preflight.prepare(context)
+        ending = removal.find_unwanted(context)
+        deletions = [*dropped_objects.list_deletions(context), *removal.list_deletions(context, ending)]
 
         def ask() -> None:
             caller.say(_format_clusters(context))
             if is_ambiguous and not dry_run:
                 caller.confirm(f"join these {len(wanted.datacenters)} clusters in federation {wanted.name}?")
+            elif ending and not dry_run:
+                caller.confirm(f"turn off ServiceExports in federation {wanted.name}, and end all calls through them?")
             elif deletions and not dry_run:
                 caller.confirm(f"update federation {wanted.name}, and delete these objects?")
 
@@ -134,6 +141,9 @@ def render(
 
 
 def _add_proxies(federation: Federation, one: RenderedDatacenter) -> RenderedDatacenter:
-    places = proxy_config.find_places(federation.exposures, one.datacenter.name)
+    places = proxy_config.find_places(federation.all_exposures, one.datacenter.name)
     objects = (each for place in places for each in proxy_objects.create_objects(federation, one.datacenter, place))
-    return replace(one, objects=(*one.objects, *objects))
+    shared = []
+    if federation.service_exports:
+        shared = [create_namespace(SHARED_NAMESPACE), *workloads.create_all(federation, one.datacenter)]
+    return replace(one, objects=(*one.objects, *shared, *objects))

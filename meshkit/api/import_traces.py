@@ -13,11 +13,12 @@ from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
 from meshkit.federation.desired import lookup
 from meshkit.kubernetes import kubectl
+from meshkit.model.exposure import Place
 from meshkit.runtime import hints
 from meshkit.trace.cause import fill_placeholders
 from meshkit.trace.exposed import continuation
 from meshkit.trace.exposed.causes.application import READ_LOGS
-from meshkit.trace.exposed.collect import imports
+from meshkit.trace.exposed.collect import exports, imports
 from meshkit.trace.exposed.collect.ports import MAX_MEMBERS
 from meshkit.trace.exposed.collect.requests import Request
 from meshkit.trace.exposed.continuation import Handover
@@ -40,7 +41,8 @@ class Continuation:
     def follow(self, near: Diagnosis) -> Diagnosis:
         """Return the diagnosis of the whole path, which is ``near`` unless it leads to an imported Service."""
         candidates = near.services or self._guess_deleted(near)
-        service = next((each for each in candidates if imports.is_import(self.clusters[each.context], each)), None)
+        imported = (each for each in candidates if imports.is_import(self.clusters[each.context], each))
+        service = self._find_exported() or next(imported, None)
         if service is None:
             return near
         if self.options.via == "objects":
@@ -51,6 +53,25 @@ class Continuation:
                 return self._trace_exposure(context, near, service)
         except MeshkitError as error:
             return self._stop(near, service, error.message)
+
+    def _find_exported(self) -> PathService | None:
+        """Return the Service in a name that meshkit's DNS server for exports answers, if the cluster has one."""
+        target = self.destination
+        if not isinstance(target, Target) or not (full := exports.FULL_NAME.fullmatch(target.host)):
+            return None
+        service = PathService(self.source.cluster, full[3], name=full[2], port=target.port, member=full[1] or "")
+        return service if imports.has_controller(self.clusters[service.context], service) else None
+
+    def _find_paths(self, context: Context, service: PathService) -> list[ExposedPath]:
+        datacenter = next((dc.name for dc in context.clusters if dc.context == service.context), "")
+        if context.federation.is_shared(Place(datacenter, service.namespace)):
+            wanted = exports.ExportName(datacenter, namespace="", name=service.name)
+        elif self._find_exported():
+            wanted = exports.ExportName(datacenter, service.namespace, name=service.name, member=service.member)
+        else:
+            return imports.find_paths(context.federation, service)
+        paths = exports.find_paths(context, Place(datacenter, self.source.namespace), wanted)
+        return [each for each in paths if each.port.port == service.port]
 
     def _guess_deleted(self, near: Diagnosis) -> Iterator[PathService]:
         """Yield the Services that a name would refer to if it resolved."""
@@ -64,7 +85,7 @@ class Continuation:
                 yield PathService(self.source.cluster, namespace, name=parts[1], port=target.port, member=member)
 
     def _trace_exposure(self, context: Context, near: Diagnosis, service: PathService) -> Diagnosis:
-        paths = imports.find_paths(context.federation, service)
+        paths = self._find_paths(context, service)
         if not paths:
             name = f"{_get_name(service)}:{service.port}"
             raise MeshkitError(f"federation {context.federation.name} doesn't expose {name} to {service.context}")
@@ -96,9 +117,9 @@ def _get_name(service: PathService) -> str:
 
 def _create_handover(context: Context, service: PathService, paths: Sequence[ExposedPath]) -> Handover:
     path = paths[0]
-    command = kubectl(context.get_cluster(path.server.datacenter).context, path.server.namespace)
+    command = kubectl(context.get_cluster(path.server.datacenter).context, path.home.namespace)
     fix = fill_placeholders(READ_LOGS, {"kubectl": command, "application": path.application})
-    servers = " and ".join(sorted({str(each.server) for each in paths}))
+    servers = " and ".join(sorted({str(each.home) for each in paths}))
     return Handover(
         service, servers, f"read the application's log on {path.host}" if path.host else hints.complete(fix)
     )

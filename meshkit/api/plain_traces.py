@@ -26,7 +26,7 @@ from meshkit.fleet.cluster import PlainCluster
 from meshkit.model.federation import Federation
 from meshkit.pods.images import DEFAULT_IMAGE
 from meshkit.runtime import invocation
-from meshkit.trace.exposed.collect.ports import has_kubernetes_form, is_exposure
+from meshkit.trace.exposed.collect.ports import find_exported, has_kubernetes_form, is_exposure, may_be_export
 from meshkit.trace.plain import short_forms
 from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, Via
 from meshkit.trace.plain.collect.pod_target import read_pod_target
@@ -127,7 +127,7 @@ def trace_any(  # noqa: PLR0913 - the options of the command
         federation, state = found
     else:
         return trace(caller, source, destination, choice.contexts, options)
-    if has_workload and not is_exposure(federation, source, destination):
+    if has_workload and not _is_carried(caller, federation, state, source, destination):
         invocation.get().federation = ""
         source = _replace_datacenter(federation, source)
         destination = _replace_datacenter(federation, destination)
@@ -137,6 +137,16 @@ def trace_any(  # noqa: PLR0913 - the options of the command
         raise UsageError("traces through a federation support only --path, --header and --by-name", hint)
     with caller.connect(federation, state) as context:
         return traces.trace(context, source, destination, options.path, by_name=by_name, headers=options.headers)
+
+
+def _is_carried(caller: Caller, federation: Federation, state: State, source: str, destination: str) -> bool:
+    """Return whether the destination is an exposed or exported Service. Only the clusters store the exports."""
+    if is_exposure(federation, source, destination):
+        return True
+    if not may_be_export(federation, source, destination):
+        return False
+    with caller.connect(federation, state) as context:
+        return bool(find_exported(context, source, destination))
 
 
 def _require_federation(caller: Caller, choice: FederationChoice) -> tuple[Federation, State]:

@@ -29,7 +29,7 @@ def read(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple
     for dc in datacenters:
         programs[dc.name] = ()
         calls[dc.name, PROBE_RELEASE, dc.namespace] = partial(_read_agent, context, dc)
-        for place in proxy_config.find_places(context.federation.exposures, dc.name):
+        for place in proxy_config.find_places(context.federation.all_exposures, dc.name):
             calls[dc.name, PROXY, place.namespace] = partial(_read_proxies, context, dc, place.namespace)
     # Each simultaneous request needs its own TLS handshake, and the other reads of the status take longer anyway.
     results, _ = call_all(calls, limit=min(MAX_CALLS, CALLS_PER_CLUSTER * len(programs)))

@@ -48,10 +48,10 @@ def add_entries(context: Context, entries: Mapping[str, Sequence[str]]) -> Conte
 
 def find_changed(before: Federation, after: Federation) -> list[Place]:
     """Return the namespaces with proxies that are new, or whose settings differ."""
-    known = find_places(before.exposures)
+    known = find_places(before.all_exposures)
     return [
         place
-        for place in find_places(after.exposures)
+        for place in find_places(after.all_exposures)
         if place not in known or before.get_proxy_settings(place) != after.get_proxy_settings(place)
     ]
 
@@ -60,7 +60,7 @@ def list_settings(context: Context, namespaces: Sequence[str]) -> tuple[Namespac
     """Return the settings of these namespaces, or of all that have proxies or settings."""
     federation = context.federation
     places = {parse_place(context, text) for text in namespaces}
-    places = places or {*find_places(federation.exposures), *(each.place for each in federation.proxies)}
+    places = places or {*find_places(federation.all_exposures), *(each.place for each in federation.proxies)}
 
     def describe(settings: ProxySettings) -> NamespaceProxies:
         used = (each for each in federation.exposures if settings.place in (*each.servers, *each.callers))

@@ -7,6 +7,7 @@ from functools import partial
 
 from meshkit.api import exposing
 from meshkit.events import Note
+from meshkit.exports import reader, removal
 from meshkit.expose import exposures, proxies
 from meshkit.federation import lock, runner
 from meshkit.federation.caller import Confirm
@@ -14,11 +15,12 @@ from meshkit.federation.context import Context
 from meshkit.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
 from meshkit.fleet import deletion_plans
 from meshkit.model.deletions import Deletion
+from meshkit.model.federation import Datacenter
 
 
 def list_deletions(context: Context, names: Collection[str]) -> list[Deletion]:
     """Return what ``destroy`` and ``leave`` delete in the datacenters with these names. Skip unreachable clusters."""
-    return deleted_data.list_deletions(context, [dc for dc in context.clusters if dc.name in names])
+    return _list_deletions(context, [dc for dc in context.clusters if dc.name in names])
 
 
 def destroy(context: Context, skip: Sequence[str], confirm: Confirm) -> None:
@@ -29,11 +31,11 @@ def destroy(context: Context, skip: Sequence[str], confirm: Confirm) -> None:
     question = f"remove federation {context.federation.name} with all its data from {places}?"
     holders = ", ".join([*(dc.name for dc in removed), *(["this machine"] if shown else [])])
     losses = [deletion_plans.describe_loss(holders, "the federation's CA, keys and tokens")] if holders else []
-    deletions = deleted_data.list_deletions(context, removed)
+    deletions = _list_deletions(context, removed)
     deletion_plans.approve(context, deletions, partial(confirm, question), losses=losses)
     with_lease = any(dc.primary for dc in removed) and teardown.has_primary(context, ())
     with lock.held(context, with_lease=with_lease) as locked, leftovers.report_removal(context, removed):
-        teardown.destroy_federation(locked, removed, proxies.remove_all)
+        teardown.destroy_federation(locked, removed, _remove_proxies)
 
 
 def leave(
@@ -53,19 +55,31 @@ def leave(
     ]
 
     def ask() -> None:
-        if lost := [each.name for each in kept if each.callers and not each.sources]:
+        exports = reader.read(context).list_exports(context.federation.zone)
+        lost = [each.name for each in kept if each.callers and not each.sources]
+        lost += [each.full_name for each in exports if set(each.datacenters) <= set(leaving.names)]
+        if lost:
             text = f"no other datacenter serves these exposures, so their callers lose them: {', '.join(lost)}"
             context.observe(Note(text))
         confirm(f"remove {names} from federation {context.federation.name} {what}?")
 
     cleared = () if unreachable else leaving.datacenters
-    deletion_plans.approve(context, deleted_data.list_deletions(context, cleared), ask)
+    deletion_plans.approve(context, _list_deletions(context, cleared), ask)
     with lock.held(context, "leave") as locked, leftovers.report_removal(context, cleared):
         smaller = exposures.with_exposures(locked, kept)
         datacenter_removal.remove_from_federation(
-            smaller, leaving, unreachable=unreachable, keep_secrets=keep_secrets, remove_users=proxies.remove_all
+            smaller, leaving, unreachable=unreachable, keep_secrets=keep_secrets, remove_users=_remove_proxies
         )
         remaining = tuple(dc for dc in context.clusters if dc not in leaving.datacenters)
         smaller = smaller.limit_to(*remaining)
         runner.run(smaller, exposing.add_step(smaller, ()))
     return leaving.names
+
+
+def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list[Deletion]:
+    return [*deleted_data.list_deletions(context, datacenters), *removal.list_deletions(context, datacenters)]
+
+
+def _remove_proxies(context: Context, dc: Datacenter) -> None:
+    removal.remove(context, dc)
+    proxies.remove_all(context, dc)

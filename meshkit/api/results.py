@@ -78,6 +78,8 @@ class ExposedService:
     members: Mapping[str, str] = field(default_factory=dict)
     """The state of each member of a headless Service, by hostname."""
     problems: tuple[Problem, ...] = ()
+    exported: bool = False
+    """Whether a ServiceExport shares the Service."""
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,7 @@ def rotate(  # noqa: PLR0913 - the options of the command
 ) -> Result:
     """Run or plan rotations. Raise IncompleteError if the federation is unhealthy afterwards."""
     steps = certificates.DUE_STEPS if if_due else catalog.get_steps(context.federation, names, is_key_lost=ca_key_lost)
-    if context.federation.exposures and {"ca", "tokens"} & {*names}:
+    if context.federation.all_exposures and {"ca", "tokens"} & {*names}:
         # Proxies must trust a new CA before servers use it, and need new tokens when the old ones are revoked.
         with_renewals = []
         for step in steps:

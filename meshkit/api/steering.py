@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from meshkit.exports import reader
 from meshkit.expose.steering import Steering
 from meshkit.federation import node_loss
 from meshkit.federation.context import Context
@@ -13,7 +14,7 @@ from meshkit.fleet.concurrent_calls import Call, call_all
 def prepare(context: Context, service: str, datacenter: str | None) -> Steering:
     """Read the current rules, and name lost nodes. Both happen at once, so an unreachable cluster delays only once."""
     calls: dict[str, Call] = {
-        "rules": partial(Steering, context, service, datacenter),
+        "rules": lambda: Steering(reader.add_exports(context), service, datacenter),
         "nodes": partial(node_loss.find, context, context.clusters),
     }
     results, errors = call_all(calls)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.config.duration import format_duration
+from meshkit.exports import reader
 from meshkit.expose import exposures, proxy_status
 from meshkit.expose.flows import TrafficReport, complete_flows
 from meshkit.expose.meter import Meter, read_sample
@@ -14,6 +15,7 @@ from meshkit.federation.caller import Caller
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Place, split_all
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
 
 MIN_WINDOW_S = 1.0
 MAX_WINDOW_S = 3600.0
@@ -23,7 +25,9 @@ STEP_S = 2.0
 
 def measure(caller: Caller, context: Context, service: str, window_s: float, prices: Prices) -> TrafficReport:
     """Count the traffic of one exposure, or of all. Namespaces that can't be read are part of the result."""
-    chosen = split_all(context.federation.exposures)
+    exports = reader.read(context)
+    context = exports.add_to(context)
+    chosen = split_all(context.federation.services)
     if service:
         members = [each for each in chosen if each.member and service in (each.traffic_name, each.dns_name)]
         chosen = members or split_all([exposures.find(context.federation, service)])
@@ -43,10 +47,13 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         context.clock.sleep(min(left_s, STEP_S))
         last = _sample(context, meters)
     flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
+    missing = {place: reason for place, reason in (first | last).items() if place in callers}
+    if not service or any(each.is_shared for each in chosen):
+        missing |= {Place(name, SHARED_NAMESPACE): error.text for name, error in exports.errors.items()}
     return TrafficReport(
         window_s=window_s,
         flows=tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),
-        missing={str(place): reason for place, reason in sorted((first | last).items()) if place in callers},
+        missing={str(place): reason for place, reason in sorted(missing.items())},
         prices=prices.origin,
         unpriced=tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
     )

@@ -27,7 +27,7 @@ def create_app(action: Action, summary: str) -> App:
 
     @app.command(name=action, help=HELP.format(summary=summary, action=action))
     def write(source: Source, destination: Destination, *, federation: ExistingFederation) -> None:
-        from meshkit.expose.proxy_config import PREFIX
+        from meshkit.expose.planning.configs import PREFIX
 
         mesh = federation.mesh()
         changed = (mesh.allow if action == "allow" else mesh.deny)(source, destination)

@@ -195,7 +195,7 @@ def _create_row(exposed: ExposedService, *, is_ambiguous: bool) -> tuple[str, ..
     weights = " ".join(f"{name}={weight}" for name, weight in exposed.weights.items())
     return (
         f"{exposed.namespace}/{exposed.hostname}" if is_ambiguous else exposed.hostname,
-        hosts or f"{exposed.namespace}/{exposed.service}",
+        hosts or f"{exposed.namespace}/{exposed.service}{' (export)' if exposed.exported else ''}",
         ", ".join(f"{port}/{protocol}" for port, protocol in exposed.ports.items()),
         ", ".join(f"{name} ({state})" for name, state in exposed.states.items()),
         ", ".join(exposed.callers),

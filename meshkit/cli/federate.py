@@ -57,6 +57,14 @@ class Modes:
     dns: Annotated[
         bool, typer.Option("--dns", help="Resolve names under .consul in all pods, like meshkit dns enable.")
     ] = False
+    service_exports: Annotated[
+        bool | None,
+        typer.Option(
+            "--service-exports/--no-service-exports",
+            help="Let teams share Services with ServiceExport objects (default: as before, at first off).",
+            show_default=False,
+        ),
+    ] = None
     share_ca_key: Annotated[
         bool,
         typer.Option(
@@ -94,6 +102,7 @@ def federate(
       meshkit federate gke                         # add a cluster
       meshkit federate                             # restore the desired state
       meshkit federate --canary gke --parallel 5   # update gke first, then 5 clusters at a time
+      meshkit federate --service-exports           # follow the ServiceExports of teams
       meshkit federate --tag env=prod
       meshkit federate -f mesh.yaml
       meshkit federate --adopt aks eks --dry-run
@@ -130,6 +139,7 @@ def _join(
         tags=tags,
         gitops=modes.gitops,
         dns=modes.dns,
+        service_exports=modes.service_exports,
         shared=ask_passphrase(file, new=True) if modes.share_ca_key else None,
         canary=order.canary,
         parallel=order.parallel,

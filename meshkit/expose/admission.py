@@ -17,9 +17,8 @@ from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.expose import proxy_objects
 from meshkit.expose.pod.names import PROXY
 from meshkit.federation.context import Context
-from meshkit.federation.manifests import find_difference
 from meshkit.fleet.concurrent_calls import call_each
-from meshkit.kubernetes import kubectl
+from meshkit.kubernetes import find_difference, kubectl
 from meshkit.model.exposure import Place, ProxySettings
 from meshkit.pods import specs
 

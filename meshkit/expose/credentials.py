@@ -13,11 +13,12 @@ from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import config_entries
 from meshkit.consul.config_entries import Intention
 from meshkit.consul.names import CA
-from meshkit.expose import proxy_objects
+from meshkit.expose.planning.configs import PREFIX, get_identity
+from meshkit.expose.planning.objects import create_object, is_own
 from meshkit.expose.pod.names import (
     PROXY,
 )
-from meshkit.expose.proxy_config import PREFIX, find_places, get_identity
+from meshkit.expose.proxy_config import find_places
 from meshkit.federation import compare_and_set, shared_state
 from meshkit.federation.config_entries import stores
 from meshkit.federation.context import Context
@@ -38,7 +39,7 @@ def create_secret(context: Context, place: Place) -> Manifest:
     dc = context.get_cluster(place.datacenter)
     trusted = secret_text(context.kube[dc.name].get(Ref("Secret", CA, dc.namespace)), "tls.crt")
     data = {"token": _derive_token(context, place), "ca.crt": trusted}
-    return proxy_objects.create_object(
+    return create_object(
         "Secret",
         PROXY,
         place.namespace,
@@ -49,7 +50,7 @@ def create_secret(context: Context, place: Place) -> Manifest:
 def write_tokens(context: Context) -> None:
     """Create the missing tokens. Each one allows only reading its own certificate and intentions, and registering."""
     consul = context.consul(context.federation.primary.name)
-    places = find_places(context.federation.exposures)
+    places = find_places(context.federation.all_exposures)
     stored_rules = consul.policy_rules([get_identity(place) for place in places])
 
     def write(place: Place) -> None:
@@ -72,7 +73,7 @@ def write_tokens(context: Context) -> None:
 def delete_unused_tokens(context: Context) -> None:
     """Delete the tokens of removed proxies, and those from before a rotation."""
     consul = context.consul(context.federation.primary.name)
-    places = find_places(context.federation.exposures)
+    places = find_places(context.federation.all_exposures)
     used = {create_accessor(_derive_token(context, place)) for place in places}
     for token in consul.tokens():
         if str(token.get("Description")).startswith(DESCRIPTION) and token["AccessorID"] not in used:
@@ -85,7 +86,7 @@ def delete_unused_tokens(context: Context) -> None:
 def write_intentions(context: Context) -> None:
     """Add the missing intentions between proxies, and delete the unused ones. Keep a user's ``meshkit deny``."""
     wanted: dict[str, set[str]] = {}
-    for each in context.federation.exposures:
+    for each in context.federation.all_exposures:
         for place in each.servers:
             wanted.setdefault(get_identity(place), set()).update(map(get_identity, each.callers))
 
@@ -104,9 +105,9 @@ def write_intentions(context: Context) -> None:
 
 def _renew(context: Context) -> None:
     def write(dc: Datacenter) -> None:
-        for place in find_places(context.federation.exposures, dc.name):
+        for place in find_places(context.federation.all_exposures, dc.name):
             found = context.kube[dc.name].get(Ref("Secret", PROXY, place.namespace))
-            if found and proxy_objects.is_own(found):
+            if found and is_own(found):
                 context.kube[dc.name].apply(create_secret(context, place))
 
     write_tokens(context)

@@ -13,7 +13,9 @@ from pathlib import Path
 from meshkit.backends.base.kube import Ref
 from meshkit.config.schema_base import describe_unknown
 from meshkit.errors import UsageError
-from meshkit.expose import headless, members, options, proxy_config, proxy_objects, proxy_ports, service_ports
+from meshkit.expose import headless, options, proxy_config, proxy_ports, service_ports
+from meshkit.expose.planning.objects import is_own
+from meshkit.expose.planning.services import is_headless
 from meshkit.expose.pod.names import (
     PROXY,
 )
@@ -93,9 +95,10 @@ def find_named_places(context: Context, request: ExposeRequest, find_tagged: Fin
 def search(federation: Federation, text: str) -> Exposure | None:
     """Return the exposure ``[NAMESPACE/]NAME``, if it exists. Raise UsageError if several have that name."""
     namespace, slash, name = text.rpartition("/")
+    found = [each for each in federation.services if each.has_name(name) and (each.namespace == namespace or not slash)]
     found = [
-        each for each in federation.exposures if each.has_name(name) and (each.namespace == namespace or not slash)
-    ]
+        each for each in found if not each.is_shared
+    ] or found  # a team's export must not change a command's effect
     found = [each for each in found if each.full_name == text] or found
     if len(found) > 1:
         raise UsageError(
@@ -109,16 +112,21 @@ def find(federation: Federation, text: str) -> Exposure:
     """Return the exposure ``[NAMESPACE/]NAME``, or raise UsageError."""
     if found := search(federation, text):
         return found
-    if not federation.exposures:
+    if federation.service_exports and not federation.exports:  # commands that change exposures don't read them
+        hint = "change a ServiceExport with kubectl. List the exposures and exports: meshkit expose list"
+        raise UsageError(f"{text}: meshkit expose has not created an exposure with this name", hint)
+    if not federation.services:
         raise UsageError("no Service is exposed", hint=f"expose one: {EXAMPLE}")
-    known = sorted({each.full_name if "/" in text else each.hostname for each in federation.exposures})
+    known = sorted({each.full_name if "/" in text else each.hostname for each in federation.services})
     raise UsageError(f"{text}: {describe_unknown(text, known, 'exposure')}", "list the exposures: meshkit expose list")
 
 
 def get_label(federation: Federation, exposure: Exposure) -> str:
     """Return the shortest text with which ``find`` returns an exposure."""
-    is_shared = any(each.has_name(exposure.hostname) for each in federation.exposures if each.name != exposure.name)
-    return exposure.full_name if is_shared else exposure.hostname
+    others = [each for each in federation.services if each.has_name(exposure.hostname) and each.name != exposure.name]
+    if exposure.is_shared and any(each.namespace == exposure.namespace for each in others):
+        return exposure.name
+    return exposure.full_name if others else exposure.hostname
 
 
 def find_or_create(federation: Federation, namespace: str, hostname: str, service: str) -> Exposure:
@@ -242,9 +250,9 @@ def check_places(context: Context, exposure: Exposure, new: Iterable[Place], cal
             )
     for place in callers:
         found = context.kube[place.datacenter].get(Ref("Service", name, place.namespace))
-        if found and not proxy_objects.is_own(found):
+        if found and not is_own(found):
             hint = f"choose another name: --as {name}-mesh"
-            if members.is_headless(found):  # its members advertise their names
+            if is_headless(found):  # its members advertise their names
                 hint = f"give the Service another name in each cluster, or {hint}"
             raise UsageError(
                 f"the name {name} is taken by a Service that meshkit did not create", hint, scope=str(place)

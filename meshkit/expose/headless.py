@@ -8,8 +8,10 @@ from dataclasses import replace
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
-from meshkit.expose import members, proxy_objects, proxy_ports
-from meshkit.expose.members import MAX_MEMBERS, HeadlessService
+from meshkit.expose import members, proxy_ports
+from meshkit.expose.members import HeadlessService
+from meshkit.expose.planning.objects import is_own
+from meshkit.expose.planning.services import MAX_MEMBERS
 from meshkit.expose.service_ports import MAX_PORT
 from meshkit.federation.context import Context
 from meshkit.model.exposure import ExposeRequest, Exposure, Member
@@ -19,7 +21,7 @@ def find_service(context: Context, old: Exposure, new: Exposure, named: Iterable
     """Return the headless Service in one of the ``named`` datacenters. Raise UsageError if it can't be exposed."""
     hosts = {each.datacenter for each in new.sources if each.host}
     services = {name: members.read(context.kube[name], new.namespace, new.service) for name in {*named} - hosts}
-    found = [each for each in services.values() if each and not proxy_objects.is_own(each.service)]
+    found = [each for each in services.values() if each and not is_own(each.service)]
     if (found or old.headless) and len(new.sources) > 1:
         raise UsageError(
             f"only one cluster can serve the headless Service {new.service}, because a member's name leads to one pod",

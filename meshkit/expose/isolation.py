@@ -74,7 +74,16 @@ def read(context: Context, place: Place) -> dict[str, str]:
 
 def get_outcome(exposure: Exposure, place: Place, stored: Mapping[str, str]) -> str:
     """Return the outcome for an exposure in a calling namespace, from the result of ``read``."""
+    if exposure.is_shared:  # one policy guards all ports, and the test uses that of the cluster's controller
+        return next(iter(stored.values()), NOT_TESTED)
     return ALLOWED if _is_public(exposure, place) else stored.get(exposure.name, NOT_TESTED)
+
+
+def describe_opening(exposure: Exposure, place: str) -> str:
+    """Return what the outcome ``OPEN`` means."""
+    if exposure.is_shared:
+        return "pods of other namespaces can call each exported Service"
+    return f"pods outside {place} can call {exposure.hostname}"
 
 
 def _is_public(exposure: Exposure, place: Place) -> bool:
@@ -99,7 +108,7 @@ def _examine_datacenter(context: Context, exposed: Sequence[Exposure], dc: Datac
     for (place, each), outcome in outcomes.items():
         if outcome == OPEN:
             text = (
-                f"pods outside namespace {place.namespace} can call {each.hostname} too, because the cluster doesn't "
+                f"{describe_opening(each, f'namespace {place.namespace}')} too, because the cluster doesn't "
                 "enforce NetworkPolicies, or another policy allows it. List the policies: "
                 f"{kubectl(dc.context, place.namespace)} get networkpolicies"
             )
@@ -175,7 +184,7 @@ def _admits_probe(context: Context, dc: Datacenter, exposure: Exposure) -> bool:
 
 def _store(context: Context, place: Place, outcomes: Mapping[str, str]) -> None:
     before = read(context, place)
-    called = {each.name for each in context.federation.exposures if place in each.callers}
+    called = {each.name for each in context.federation.all_exposures if place in each.callers}
     after = {name: each for name, each in {**before, **outcomes}.items() if name in called}
     if after != before:
         change = {"metadata": {"annotations": {ANNOTATION: json.dumps(after, sort_keys=True)}}}

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.expose.members import is_headless
-from meshkit.expose.proxy_config import get_import_name
-from meshkit.expose.proxy_objects import create_object, is_own
+from meshkit.expose.planning.objects import create_object, is_own
+from meshkit.expose.planning.services import is_headless
 from meshkit.kubernetes import get_value
 from meshkit.model.exposure import Exposure
 from meshkit.model.federation import Datacenter
@@ -27,7 +26,7 @@ def find_refs(dc: Datacenter, namespace: str, services: Mapping[str, Manifest]) 
 
 def get_addresses(exposure: Exposure, services: Mapping[str, Manifest]) -> dict[str, str]:
     """Return the cluster IP of each member whose Service exists."""
-    found = {each.member: get_value(services.get(get_import_name(each)), "spec.clusterIP") for each in exposure.split()}
+    found = {each.member: get_value(services.get(each.import_name), "spec.clusterIP") for each in exposure.split()}
     return {name: address for name, address in found.items() if address}
 
 

@@ -9,12 +9,11 @@ from dataclasses import dataclass
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.errors import UsageError
+from meshkit.expose.planning import services
+from meshkit.expose.planning.services import is_headless
 from meshkit.fleet.pods import find_unready_containers
-from meshkit.kubernetes import get_containers, get_name, get_value, is_ready, is_selected
+from meshkit.kubernetes import get_name, get_value, is_ready
 from meshkit.model.exposure import ExposedPort, Exposure
-
-MAX_MEMBERS = 200
-"""The largest number that scripts/bench-expose measures."""
 
 RUNNING = "status.phase!=Succeeded,status.phase!=Failed"
 
@@ -32,11 +31,7 @@ class HeadlessService:
         cls, service: Manifest, stateful_sets: Iterable[Manifest], pods: Sequence[Manifest] = ()
     ) -> HeadlessService:
         """Return a Service with those of the StatefulSets whose pods it selects."""
-        selector = {"matchLabels": service["spec"].get("selector")}
-        labels = "spec.template.metadata.labels"
-        return cls(
-            service, [each for each in stateful_sets if is_selected(selector, get_value(each, labels) or {})], pods
-        )
+        return cls(service, services.select_stateful_sets(service, stateful_sets), pods)
 
     @property
     def name(self) -> str:
@@ -47,10 +42,7 @@ class HeadlessService:
         """Return the hostnames that the pods have, or will have after the StatefulSets have scaled."""
         found = {pod["spec"]["hostname"] for pod in self.pods if self._has_name(pod)}
         for each in self._list_own():
-            start = get_value(each, "spec.ordinals.start") or 0
-            replicas = each["spec"].get("replicas")
-            count = min(1 if replicas is None else replicas, MAX_MEMBERS + 1)
-            found |= {f"{get_name(each)}-{number}" for number in range(start, start + count)}
+            found.update(services.list_hostnames(each))
         return sort(found)
 
     def update(self, known: Iterable[str]) -> list[str]:
@@ -118,16 +110,8 @@ class HeadlessService:
 
     def _find_target(self, port: Manifest) -> int:
         """Return the number of a port in the pods, or 0 if no pod has the port's name."""
-        target = port.get("targetPort") or port["port"]
-        if isinstance(target, int):
-            return target
         templates = [each["spec"]["template"] for each in self.stateful_sets]
-        for pod in (*templates, *self.pods):
-            for container in get_containers(pod):
-                for declared in container.get("ports") or ():
-                    if declared.get("name") == target:
-                        return int(declared["containerPort"])
-        return 0
+        return services.find_target(port, (*templates, *self.pods))
 
 
 def _describe_pod(pod: Manifest) -> str:
@@ -140,11 +124,6 @@ def _describe_pod(pod: Manifest) -> str:
 def describe_change(exposure: Exposure) -> str:
     """Return the end of a sentence about a Service that is no longer of its exposure's kind."""
     return "is no longer headless" if exposure.headless else "has become headless"
-
-
-def is_headless(service: Manifest | None) -> bool:
-    """Return whether a Service exists and has no cluster IP."""
-    return bool(get_value(service, "spec.clusterIP") == "None")
 
 
 def read(kube: Kube, namespace: str, name: str) -> HeadlessService | None:

@@ -1,12 +1,7 @@
-"""Install, update and remove the proxies of a federation's exposures.
-
-Each cluster lists its namespaces with proxies before they are created, and until they are gone. So a later run can
-finish an interrupted one without searching all namespaces.
-"""
+"""Install, update and remove the proxies of a federation's exposures."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
@@ -18,21 +13,22 @@ from meshkit.errors import UsageError
 from meshkit.expose import (
     admission,
     credentials,
-    documents,
     member_records,
-    members,
     proxy_config,
+    proxy_index,
     proxy_objects,
     proxy_status,
     registration,
     traffic_rules,
 )
+from meshkit.expose.planning.configs import get_identity
+from meshkit.expose.planning.objects import create_object, is_current, is_own
+from meshkit.expose.planning.services import is_headless
 from meshkit.expose.pod import task_errors
 from meshkit.expose.pod.names import CACHE, PROXY, RULES
-from meshkit.expose.proxy_config import find_places, get_identity
+from meshkit.expose.proxy_config import find_places
 from meshkit.expose.proxy_objects import EVICTION_POLICY, EVICTION_POLICY_SINCE, OWN_KINDS, SELECTOR
 from meshkit.federation.context import Context
-from meshkit.federation.manifests import find_difference
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.pods import PodError, get_unready_reason
 from meshkit.fleet.protected_objects import is_own_secret
@@ -40,8 +36,8 @@ from meshkit.fleet.steps import Step
 from meshkit.kubernetes import get_name, get_value, kubectl, parse_version
 from meshkit.model.changes import Change
 from meshkit.model.exposure import Exposure, Place
-from meshkit.model.federation import Datacenter
-from meshkit.probes.agent.expected_exposures import IMPORTS_KEY, INDEX
+from meshkit.model.federation import Datacenter, Federation
+from meshkit.probes.agent.expected_exposures import INDEX
 
 TASK = "exposures"
 ObjectChange = tuple[Literal["create", "update", "delete"], Ref, Manifest]
@@ -49,17 +45,20 @@ ObjectChange = tuple[Literal["create", "update", "delete"], Ref, Manifest]
 
 def is_needed(context: Context) -> bool:
     """Return whether the federation has exposures, or proxies that an interrupted run has left."""
-    return bool(context.federation.exposures) or any(context.try_each(partial(_read_index, context))[0].values())
+    if context.federation.all_exposures:
+        return True
+    return any(context.try_each(partial(proxy_index.read, context))[0].values())
 
 
 def plan(context: Context) -> tuple[Change, ...]:
     """Return the changes of Kubernetes objects. Raise UsageError if one would overwrite an object of the user."""
+    check_shared_namespace(context.federation)
 
     def find_changes(dc: Datacenter) -> list[Change]:
         changes = [
             Change("delete", f"proxies in namespace {place.namespace}", dc.name) for place in _find_unused(context, dc)
         ]
-        for place in find_places(context.federation.exposures, dc.name):
+        for place in find_places(context.federation.all_exposures, dc.name):
             changes += [
                 Change(action, f"{ref} in namespace {ref.namespace}", dc.name)
                 for action, ref, _ in _compare(context, dc, place)
@@ -72,8 +71,8 @@ def plan(context: Context) -> tuple[Change, ...]:
 
 def act(context: Context, awaited: Collection[Place] | None = None) -> None:
     """Bring all proxies to the desired state, and wait until the ``awaited`` ones (default: all) use it."""
-    places = find_places(context.federation.exposures)
-    context.each(lambda dc: _write_index(context, dc, [*_read_index(context, dc), *places]))
+    places = find_places(context.federation.all_exposures)
+    context.each(lambda dc: proxy_index.add(context, dc, places))
     credentials.write_tokens(context)
     call_each(partial(_install, context), places)
     copies = traffic_rules.read(context)
@@ -89,10 +88,18 @@ def act(context: Context, awaited: Collection[Place] | None = None) -> None:
 STEP = Step(name=TASK, result="the proxies of exposed Services are up to date", plan=plan, act=act, expected_s=12)
 
 
+def check_shared_namespace(federation: Federation) -> None:
+    """Raise UsageError if an exposure needs proxies of its own in the namespace of the shared proxies."""
+    for each in federation.exposures:
+        for place in filter(federation.is_shared, find_places([each])):
+            text = f"the exposure {each.full_name} uses {place}, which ServiceExports need for themselves"
+            raise UsageError(text, "use another namespace for the exposure")
+
+
 def remove_all(context: Context, dc: Datacenter) -> None:
     """Remove all proxies and imported Services from a cluster, without Consul."""
-    for place in _read_index(context, dc):
-        _uninstall(context, place)
+    for place in proxy_index.read(context, dc):
+        uninstall(context, place)
     for name in (RULES, INDEX):
         if context.kube[dc.name].get(ref := Ref("ConfigMap", name, dc.namespace)):
             context.kube[dc.name].delete(ref)
@@ -102,7 +109,7 @@ def _compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectC
     """Yield the objects to change. Raise UsageError if an object of the user has one of the proxies' names."""
     kube = context.kube[dc.name]
     services = _read_services(kube, place)
-    cache = proxy_objects.create_object("Secret", CACHE, place.namespace)  # its data belongs to the proxies
+    cache = create_object("Secret", CACHE, place.namespace)  # its data belongs to the proxies
     objects = [cache, *proxy_objects.create_objects(context.federation, dc, place)]
     for each in _list_headless(context, place):
         objects += member_records.create(dc, place.namespace, each, services)
@@ -111,13 +118,12 @@ def _compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectC
     found = _read_objects(kube, {*needed, *member_records.find_refs(dc, place.namespace, services)})
     found |= {Ref("Service", name, place.namespace): each for name, each in services.items()}
     _require_own(context, place, {ref: each for ref, each in found.items() if ref in needed})
-    yield from (
-        ("delete", ref, each) for ref, each in found.items() if ref not in needed and proxy_objects.is_own(each)
-    )
+    if not context.federation.is_shared(place):  # there, the imported Services belong to the controller
+        yield from (("delete", ref, each) for ref, each in found.items() if ref not in needed and is_own(each))
     for ref, manifest in wanted.items():
         if ref.kind == "PodDisruptionBudget" and not _has_eviction_policy(kube, found.get(ref)):
             del manifest["spec"][EVICTION_POLICY]
-        if ref in found and members.is_headless(found[ref]) != members.is_headless(manifest):
+        if ref in found and is_headless(found[ref]) != is_headless(manifest):
             yield "delete", ref, found.pop(ref)  # Kubernetes can't change that
         if ref not in found:
             yield "create", ref, manifest
@@ -125,12 +131,12 @@ def _compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectC
         if ref.kind == "Deployment":
             settings = context.federation.get_proxy_settings(place)
             manifest["spec"]["replicas"] = proxy_objects.choose_replicas(settings, found[ref])
-        if find_difference(manifest, found[ref] | {key: manifest[key] for key in ("apiVersion", "kind")}):
+        if not is_current(manifest, found[ref]):
             yield "update", ref, manifest
 
 
 def _require_own(context: Context, place: Place, found: Mapping[Ref, Manifest]) -> None:
-    for ref in (ref for ref, each in found.items() if not proxy_objects.is_own(each)):
+    for ref in (ref for ref, each in found.items() if not is_own(each)):
         hint = "rename or delete it"
         for each in context.federation.exposures:
             if ref == Ref("Service", each.hostname, place.namespace) and place in each.callers:
@@ -183,15 +189,17 @@ def _install(context: Context, place: Place) -> None:
 
 
 def _wait(context: Context, dc: Datacenter, place: Place) -> None:
-    digest = proxy_config.create_config(context.federation, dc, place)["digest"]
-
     def pending() -> str:
         if reason := get_unready_reason(
             context.kube[dc.name].get(Ref("Deployment", PROXY, place.namespace)), "proxy pod"
         ):
             return f"{reason} in namespace {place.namespace}"
+        config = proxy_config.read_config(context, place)
+        is_shared = context.federation.is_shared(place)
+        if is_shared and config.get("settings") != proxy_config.describe_controller(context.federation, dc).digest:
+            return f"the controller in namespace {place.namespace} has not applied its settings yet"
         pages = proxy_status.read_pods(context, place)
-        if old := [pod for pod, page in pages.items() if page["config"] != digest or page["unapplied"]]:
+        if old := [pod for pod, page in pages.items() if page["config"] != config["digest"] or page["unapplied"]]:
             return f"pod {old[0]} has not applied its configuration yet"
         for pod, page in pages.items():  # the cache makes a pod ready without Consul
             error = page["errors"].get("consul")
@@ -211,17 +219,17 @@ def _wait(context: Context, dc: Datacenter, place: Place) -> None:
 
 
 def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
-    return sorted({*_read_index(context, dc)} - {*find_places(context.federation.exposures)})
+    return sorted({*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)})
 
 
 def _remove_unused(context: Context, dc: Datacenter) -> None:
     for place in _find_unused(context, dc):
-        _uninstall(context, place)
+        uninstall(context, place)
         context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
-    _write_index(context, dc, find_places(context.federation.exposures))
+    proxy_index.write(context, dc, find_places(context.federation.all_exposures))
 
 
-def _uninstall(context: Context, place: Place) -> None:
+def uninstall(context: Context, place: Place) -> None:
     """Delete a namespace's proxies. Keep their NetworkPolicy until they have ended."""
     kube = context.kube[place.datacenter]
 
@@ -242,24 +250,3 @@ def _uninstall(context: Context, place: Place) -> None:
         lambda: "proxies not ended yet" if proxy_status.list_pods(context, place, ending=True) else "",
     )
     delete("NetworkPolicy")
-
-
-def _read_index(context: Context, dc: Datacenter) -> list[Place]:
-    return documents.read(context, dc, INDEX, lambda namespaces=(): [Place(dc.name, name) for name in namespaces])[0]
-
-
-def _write_index(context: Context, dc: Datacenter, places: Iterable[Place]) -> None:
-    """Store the namespaces with proxies, and the exposures that each one calls. Alerts expect metrics for these."""
-    kube = context.kube[dc.name]
-    namespaces = sorted({place.namespace for place in places if place.datacenter == dc.name})
-    called = [
-        {"namespace": place.namespace, "exposure": each.full_name}
-        for each in context.federation.exposures
-        for place in each.callers
-        if place.datacenter == dc.name and each.split()
-    ]
-    wanted = proxy_objects.create_document(INDEX, dc.namespace, {"namespaces": namespaces})
-    wanted["data"][IMPORTS_KEY] = json.dumps(called)
-    found = kube.get(Ref("ConfigMap", INDEX, dc.namespace))
-    if (found or namespaces) and get_value(found, "data") != wanted["data"]:
-        kube.apply(wanted)

@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict
 from functools import partial
 from typing import Any
 
 import meshkit
 from meshkit.backends.base.kube import Manifest
-from meshkit.backends.kube_paths import KINDS
 from meshkit.config import proxy_settings
 from meshkit.consul import images
 from meshkit.expose import proxy_account, proxy_config
+from meshkit.expose.planning.objects import create_document, create_import, create_object, create_policy
+from meshkit.expose.planning.sites import CONTROLLER_SETTINGS
 from meshkit.expose.pod import envoy
 from meshkit.expose.pod.names import (
     AGENT_PORT,
-    CONFIG_KEY,
-    MEMBER_LABEL,
     MEMORY_VARIABLE,
     MESH_PORT,
     NEW_PORT_NAME,
     PROGRAM_MAP,
     PROXY,
+    SHARED_VARIABLE,
 )
 from meshkit.federation import datacenter_values
-from meshkit.files import formats
-from meshkit.kubernetes import MANAGED, get_value
-from meshkit.model.exposure import EVERYONE, PROXY_LABELS, Exposure, Place, ProxySettings
+from meshkit.kubernetes import get_value
+from meshkit.model.exposure import PROXY_LABELS, Place, ProxySettings
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pods import specs
 from meshkit.pods.images import DEFAULT_IMAGE
@@ -37,9 +36,6 @@ POD_LABELS = PROXY_LABELS
 SELECTOR = "meshkit.dev/proxy=true"
 CONTROL_CONTAINER = "control"
 GRACE_S = 120
-MONITORING_NAMESPACES = ("monitoring",)
-"""The default of monitoring.namespaces in the mesh probe's chart."""
-
 SETTINGS = "meshkit.dev/settings"
 """The Deployment's annotation with the user's settings. It reveals a removed setting, which leaves no other trace."""
 
@@ -61,7 +57,6 @@ OWN_KINDS = (
     "Role",
     "ServiceAccount",
 )
-APP_PROTOCOLS = {"http2": "kubernetes.io/h2c"}
 
 GREETING_FILES = tuple(
     f"meshkit/protocols/{name}.py" for name in ("blocking", "catalog", "mysql", "redis", "smtp", "ssh", "steps")
@@ -81,29 +76,15 @@ os.execvp(sys.executable, [sys.executable, os.path.join(os.path.dirname(__file__
 """Starts the program in pods of 0.1.0 that restart during an upgrade. They run the ConfigMap's ``__main__.py``."""
 
 
-def create_object(kind: str, name: str, namespace: str, **body: Any) -> Manifest:
-    """Return an object with the labels by which meshkit recognizes it."""
-    metadata = {"name": name, "namespace": namespace, "labels": MANAGED | POD_LABELS}
-    return {"apiVersion": KINDS[kind][0], "kind": kind, "metadata": metadata, **body}
-
-
-def create_document(name: str, namespace: str, content: Mapping[str, Any]) -> Manifest:
-    """Return a ConfigMap with a JSON document."""
-    found = create_object("ConfigMap", name, namespace, data={CONFIG_KEY: json.dumps(content, sort_keys=True)})
-    found["metadata"]["annotations"] = formats.PROXIES.annotations
-    return found
-
-
-def is_own(found: Manifest) -> bool:
-    """Return whether meshkit created an object for exposures."""
-    return POD_LABELS.items() <= (found["metadata"].get("labels") or {}).items()
-
-
 def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iterator[Manifest]:
     """Yield all objects except the Secrets and the traffic rules. The NetworkPolicy precedes the pods."""
     create = partial(create_object, name=PROXY, namespace=place.namespace)
     called = [each for each in federation.exposures if place in each.callers]
-    yield create("NetworkPolicy", spec=_create_policy(place, called, dc))
+    if federation.is_shared(place):  # the controller writes the policy and the configuration
+        document = create_controller_settings(federation, dc)
+    else:
+        document = create_document(PROXY, place.namespace, proxy_config.create_config(federation, dc, place))
+        yield create_policy(proxy_config.describe_site(federation, dc, place), called)
     yield create("ServiceAccount")
     yield create("Role", rules=proxy_account.create_rules())
     role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
@@ -111,7 +92,7 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
         "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
     )
     yield create("ConfigMap", name=PROGRAM_MAP, data={"__main__.py": OLD_ENTRY}, binaryData=PROGRAM.binary_data)
-    yield create_document(PROXY, place.namespace, proxy_config.create_config(federation, dc, place))
+    yield document
     mesh_ports = [
         {"name": "mesh", "port": MESH_PORT},
         {"name": NEW_PORT_NAME, "port": MESH_PORT + 1, "targetPort": NEW_PORT_NAME},
@@ -122,35 +103,16 @@ def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iter
     budget = {"maxUnavailable": 1, "selector": {"matchLabels": POD_LABELS}, EVICTION_POLICY: "AlwaysAllow"}
     yield create("PodDisruptionBudget", spec=budget)
     for each in (each for each in called if not each.is_from_chart(place)):
-        yield from (_create_import(part, place.namespace) for part in each.split())
+        yield from (create_import(part, place.namespace) for part in each.split())
         if each.headless:
             ports = [{"name": port.name, "port": port.port} for port in each.ports]
             yield create("Service", name=each.hostname, spec={"clusterIP": "None", "ports": ports})
 
 
-def _create_import(exposure: Exposure, namespace: str) -> Manifest:
-    ports = [
-        {
-            "name": port.name,
-            "port": port.port,
-            "targetPort": port.proxy_port,
-            "appProtocol": APP_PROTOCOLS.get(port.protocol, port.protocol),
-        }
-        for port in exposure.ports
-    ]
-    found = create_object(
-        "Service", proxy_config.get_import_name(exposure), namespace, spec={"selector": POD_LABELS, "ports": ports}
-    )
-    found["metadata"]["labels"] |= {MEMBER_LABEL: exposure.member} if exposure.member else {}
-    return found
-
-
-def _list_scrapers(dc: Datacenter) -> Sequence[str]:
-    """Return the namespaces that may read the metrics, which are the same as for the mesh probe."""
-    if get_value(dc.probe, "monitoring.enabled") is False:
-        return ()
-    namespaces = get_value(dc.probe, "monitoring.namespaces")
-    return MONITORING_NAMESPACES if namespaces is None else list(namespaces)
+def create_controller_settings(federation: Federation, dc: Datacenter) -> Manifest:
+    """Return the ConfigMap from which a cluster's controller configures the shared proxies."""
+    settings = proxy_config.describe_controller(federation, dc)
+    return create_document(CONTROLLER_SETTINGS, settings.site.namespace, asdict(settings))
 
 
 def _create_scrape_annotations(dc: Datacenter) -> dict[str, str]:
@@ -158,39 +120,6 @@ def _create_scrape_annotations(dc: Datacenter) -> dict[str, str]:
     if get_value(dc.probe, "monitoring.enabled") is False or get_value(dc.probe, "monitoring.serviceMonitor.enabled"):
         return {}
     return {"prometheus.io/scrape": "true", "prometheus.io/port": str(AGENT_PORT)}
-
-
-def _create_policy(place: Place, called: Sequence[Exposure], dc: Datacenter) -> Manifest:
-    """Return a policy that selects only the proxies. Their mesh port is open, because it needs a certificate."""
-
-    def allow(namespaces: Iterable[str], ports: Iterable[int]) -> Manifest:
-        peers = [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}} for name in namespaces]
-        return {"from": peers, "ports": [{"port": port} for port in ports]}
-
-    for_agent = allow((dc.namespace, "kube-system", *_list_scrapers(dc)), [AGENT_PORT])
-    for_agent["from"][0]["podSelector"] = {"matchLabels": {"app": "mesh-probe"}}
-    rules = [
-        {"ports": [{"port": MESH_PORT}]},
-        {"from": [{"podSelector": {}}]},
-        for_agent,
-    ]
-    for each in called:
-        numbers = [port.proxy_port for part in each.split() for port in part.ports]
-        if not numbers:
-            continue  # a rule without ports would open all ports
-        if each.allowed and EVERYONE not in each.allowed:
-            rules.append(allow(each.allowed, numbers))
-        elif each.allowed and each.is_from_chart(place):
-            rules.append({"ports": [{"port": number} for number in numbers]})
-        if each.allowed_ranges:
-            blocks = [{"ipBlock": {"cidr": cidr}} for cidr in each.allowed_ranges]
-            rules.append({"from": blocks, "ports": [{"port": number} for number in numbers]})
-    return {
-        "podSelector": {"matchLabels": POD_LABELS},
-        "policyTypes": ["Ingress", "Egress"],
-        "ingress": rules,
-        "egress": [{}],
-    }
 
 
 def create_deployment(federation: Federation, dc: Datacenter, place: Place) -> Manifest:
@@ -214,36 +143,46 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
     init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
+    if federation.is_shared(settings.place):
+        agent = containers[-1]
+        agent["env"] = [*agent["env"], {"name": SHARED_VARIABLE, "value": "true"}]
     template = specs.create_template(
         containers,
-        user=specs.ASSIGNED_USER if dc.platform == "openshift" else specs.DEFAULT_USER,
         labels=POD_LABELS,
         annotations={
             "meshkit.dev/program": PROGRAM.digest[:16],
             "cluster-autoscaler.kubernetes.io/safe-to-evict": "true",
             **_create_scrape_annotations(dc),
         },
-        security={} if dc.platform == "openshift" else {"fsGroup": specs.DEFAULT_USER.gid},
         initContainers=[init],
         serviceAccountName=PROXY,
         terminationGracePeriodSeconds=GRACE_S,
-        nodeSelector={**specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
-        topologySpreadConstraints=[
-            {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": selector}
-            for key in ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
-        ],
         volumes=[
             PROGRAM.create_volume(PROGRAM_MAP),
             {"name": "envoy", "emptyDir": {"medium": "Memory", "sizeLimit": "32Mi"}},
             proxy_account.VOLUME,
         ],
-        **{key: probe[key] for key in ("tolerations", "imagePullSecrets") if probe.get(key)},
+        **create_placement(probe, dc, selector),
     )
     return {
         "replicas": choose_replicas(settings, None),
         "selector": selector,
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": "25%"}},
         "template": template,
+    }
+
+
+def create_placement(probe: Mapping[str, Any], dc: Datacenter, selector: Manifest) -> dict[str, Any]:
+    """Return the arguments for a template whose pods are spread, with the user and the nodes of the mesh probe."""
+    return {
+        "user": specs.ASSIGNED_USER if dc.platform == "openshift" else specs.DEFAULT_USER,
+        "security": {} if dc.platform == "openshift" else {"fsGroup": specs.DEFAULT_USER.gid},
+        "nodeSelector": {**specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
+        "topologySpreadConstraints": [
+            {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": selector}
+            for key in ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
+        ],
+        **{key: probe[key] for key in ("tolerations", "imagePullSecrets") if probe.get(key)},
     }
 
 

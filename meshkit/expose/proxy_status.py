@@ -82,11 +82,11 @@ def get_states(exposure: Exposure, statuses: Statuses) -> dict[str, str]:
 
     Without a report of a caller, use the datacenter's own. Without any report, the state is ``unknown``.
     """
-    keys = [each.get_key(port) for each in exposure.split() for port in each.ports]
     caller_pages = [page for place in exposure.callers for page in statuses.get(place, {}).values()]
-    imports = [page["imports"].get(key, {}) for page in caller_pages for key in keys]
     states = {}
     for place in exposure.servers:
+        keys = [each.get_key(port) for each in exposure.split() if place in each.servers for port in each.ports]
+        imports = [page["imports"].get(key, {}) for page in caller_pages for key in keys]
         found = [each[place.datacenter]["state"] if place.datacenter in each else UNKNOWN for each in imports]
         found = found or [
             page["exports"].get(key, UNKNOWN) for page in statuses.get(place, {}).values() for key in keys

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshkit.backends.base.consul import Consul
 from meshkit.consul import capabilities
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod.catalog_entry import create_writes
-from meshkit.expose.proxy_config import get_identity
 from meshkit.federation.server_versions import find_oldest_version
 from meshkit.model.exposure import Place
 

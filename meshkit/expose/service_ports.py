@@ -9,24 +9,16 @@ from collections.abc import Sequence
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.errors import UsageError
 from meshkit.events import Note
-from meshkit.expose import proxy_objects
+from meshkit.expose.planning.objects import is_own
+from meshkit.expose.planning.services import APP_PROTOCOLS, detect_protocol
 from meshkit.federation.context import Context
 from meshkit.kubernetes import kubectl
 from meshkit.model.exposure import PROTOCOLS, ExposedPort, ExposeRequest, Exposure, Source
-
-APP_PROTOCOLS = {"http": "http", "ws": "http", "websocket": "http", "h2c": "http2", "http2": "http2", "grpc": "grpc"}
-"""Protocols by ``appProtocol``, without the prefix ``kubernetes.io/``. All others, such as https, pass as TCP."""
 
 AUTO = "auto"
 """The ``--protocol`` for ``detect_protocol``. By default, a name has no effect, as released command lines expect."""
 
 MAX_PORT = 65535
-
-
-def detect_protocol(port: Manifest) -> str:
-    """Return the protocol of a Service's port: from its appProtocol, else its name up to the first dash, else tcp."""
-    declared = port.get("appProtocol") or str(port.get("name") or "").partition("-")[0]
-    return APP_PROTOCOLS.get(str(declared).lower().removeprefix("kubernetes.io/"), "tcp")
 
 
 def read_ports(
@@ -116,7 +108,7 @@ def _read_service(context: Context, source: Source, exposure: Exposure, numbers:
     if found is None:
         raise refuse("does not exist", f"list the Services: {kubectl(dc.context, exposure.namespace)} get services")
     spec = found["spec"]
-    if proxy_objects.is_own(found):
+    if is_own(found):
         raise refuse("belongs to an exposure", "expose the original Service. To find it, run: meshkit expose list")
     if spec.get("type") == "ExternalName":
         raise refuse(

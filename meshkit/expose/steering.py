@@ -10,11 +10,12 @@ from meshkit.errors import MeshkitError, UsageError
 from meshkit.events import Note
 from meshkit.expose import exposures, proxy_config, proxy_status, traffic_rules
 from meshkit.expose.pod.names import (
+    ALL,
     DRAINED,
     NO_PODS,
     READY,
 )
-from meshkit.expose.traffic_rules import ALL, Rules
+from meshkit.expose.traffic_rules import Rules
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.steps import Step
@@ -31,7 +32,7 @@ class Steering:
     def __init__(self, context: Context, name: str, datacenter: str | None) -> None:
         self._context = context
         self._datacenter = "" if datacenter is None else find_datacenter(context, datacenter).name
-        known = [exposures.find(context.federation, name)] if name or not datacenter else context.federation.exposures
+        known = [exposures.find(context.federation, name)] if name or not datacenter else context.federation.services
         self._name = known[0].name if name else ALL
         self._label = partial(exposures.get_label, context.federation)
         served = [each for each in known if not datacenter or datacenter in each.datacenters]
@@ -85,7 +86,7 @@ class Steering:
     def undrain(self) -> Sequence[Step[Context]]:
         """Return the step that reverses a drain. If a whole datacenter is drained, its other services stay drained."""
         drained = {name: [dc for dc in names if dc != self._datacenter] for name, names in self._rules.drained.items()}
-        for each in self._context.federation.exposures:
+        for each in self._context.federation.services:
             if self._name not in (ALL, each.name) and self._datacenter in self._rules.get_drained(each.name):
                 drained[each.name] = sorted([*drained.get(each.name, ()), self._datacenter])
         rules = replace(self._rules, drained={name: names for name, names in drained.items() if names})

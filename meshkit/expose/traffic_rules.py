@@ -12,8 +12,11 @@ from functools import partial
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.errors import ConflictError, MeshkitError, NotFoundError
-from meshkit.expose import documents, proxy_config, proxy_objects
+from meshkit.expose import documents, proxy_config
+from meshkit.expose.planning.objects import create_document
 from meshkit.expose.pod.names import (
+    ALL,
+    EXPORT_SEPARATOR,
     RULES,
 )
 from meshkit.federation import shared_state
@@ -21,8 +24,6 @@ from meshkit.federation.context import Context
 from meshkit.files import formats
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.federation import Datacenter, Federation
-
-ALL = "*"
 
 
 @dataclass(frozen=True)
@@ -42,11 +43,16 @@ class Rules:
         """Return the datacenters that must get no new requests for a service."""
         return sorted({*self.drained.get(ALL, ()), *self.drained.get(name, ())})
 
+    def list_exports(self) -> list[str]:
+        """Return the exported Services that have rules of their own."""
+        return sorted(name for name in {*self.drained, *self.weights} if EXPORT_SEPARATOR in name)
+
     def limit_to(self, federation: Federation) -> Rules:
         """Return the rules without services and datacenters that no longer exist."""
-        known = {each.name: each.datacenters for each in federation.exposures} | {
-            ALL: tuple(dc.name for dc in federation.datacenters)
-        }
+        everywhere = tuple(dc.name for dc in federation.datacenters)
+        known = {each.name: each.datacenters for each in federation.exposures} | {ALL: everywhere}
+        if federation.service_exports:  # a team may re-create its export during a drain
+            known |= dict.fromkeys(self.list_exports(), everywhere)
         drained = {name: [dc for dc in names if dc in known.get(name, ())] for name, names in self.drained.items()}
 
         def limit(parts: Mapping[str, Mapping[str, int]]) -> dict[str, dict[str, int]]:
@@ -93,7 +99,7 @@ def write(context: Context, copies: Copies, rules: Rules) -> Rules:
     def store(dc: Datacenter) -> None:
         before, version = copies.found[dc.name]
         if before != rules:
-            _replace(context.kube[dc.name], proxy_objects.create_document(RULES, dc.namespace, asdict(rules)), version)
+            _replace(context.kube[dc.name], create_document(RULES, dc.namespace, asdict(rules)), version)
 
     try:
         store(first)  # of two simultaneous runs, only one passes this
@@ -107,8 +113,10 @@ def write(context: Context, copies: Copies, rules: Rules) -> Rules:
 def _pass_on(context: Context, rules: Rules, dc: Datacenter) -> None:
     """Give the proxies the rules for their own services, unless they have newer ones."""
     steered = [each for each in context.federation.exposures if not each.headless]
-    for place in proxy_config.find_places(context.federation.exposures, dc.name):
+    for place in proxy_config.find_places(context.federation.all_exposures, dc.name):
         names = [each.name for each in steered if place in (*each.servers, *each.callers)]
+        if context.federation.is_shared(place):
+            names = [ALL, *rules.list_exports()]
         own = Rules(
             rules.version,
             {name: drained for name in names if (drained := rules.get_drained(name))},
@@ -118,9 +126,7 @@ def _pass_on(context: Context, rules: Rules, dc: Datacenter) -> None:
         before, version = documents.read(context, replace(dc, namespace=place.namespace), RULES, Rules)
         if not version or (before != own and before.version <= own.version):
             with suppress(NotFoundError):  # the namespace was deleted
-                _replace(
-                    context.kube[dc.name], proxy_objects.create_document(RULES, place.namespace, asdict(own)), version
-                )
+                _replace(context.kube[dc.name], create_document(RULES, place.namespace, asdict(own)), version)
 
 
 def _replace(kube: Kube, manifest: Manifest, version: str) -> None:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Mapping
-from typing import Any
 
 from meshkit.backends.base.kube import Manifest, Ref
 from meshkit.consul import acl, gateway, names
 from meshkit.federation.state.secrets import FederationSecrets
 from meshkit.files import formats
-from meshkit.kubernetes import MANAGED
+from meshkit.kubernetes import MANAGED, find_difference
 from meshkit.model.federation import Datacenter, Federation
 from meshkit.pki.material import PrivateKey
 from meshkit.pki.series import Series
@@ -146,22 +145,6 @@ def create_future_secret(datacenter: Datacenter, series: Series) -> Manifest:
 def needs_apply(wanted: Manifest, found: Manifest | None) -> bool:
     """Return whether an object is missing or differs. Fields that only ``found`` has are ignored, such as defaults."""
     return found is None or bool(find_difference(wanted, found))
-
-
-def find_difference(wanted: Any, found: Any, path: str = "") -> str:
-    """Return the path of the first difference, or an empty string. Omit the values, because they may be secret.
-
-    Empty and missing fields are equal, because API servers may leave out empty fields.
-    """
-    if isinstance(wanted, Mapping):
-        below = found if isinstance(found, Mapping) else {}
-        inner = (find_difference(value, below.get(key), f"{path}.{key}") for key, value in wanted.items())
-        return next(filter(None, inner), "")
-    if isinstance(wanted, list) and isinstance(found, list) and len(wanted) == len(found):
-        pairs = zip(wanted, found, strict=True)
-        inner = (find_difference(mine, theirs, f"{path}.{number}") for number, (mine, theirs) in enumerate(pairs))
-        return next(filter(None, inner), "")
-    return "" if wanted == found or (not wanted and not found) else path.lstrip(".")
 
 
 def _secret(name: str, datacenter: Datacenter, data: Mapping[str, str], kind: str = "Opaque") -> Manifest:

@@ -48,7 +48,7 @@ def list_proxy_pods(context: Context, datacenters: Iterable[str]) -> dict[Place,
         return list(context.kube[place.datacenter].list("Pod", place.namespace, selector=PROXY_SELECTOR))
 
     names = set(datacenters)
-    places = {place for each in context.federation.exposures for place in (*each.servers, *each.callers)}
+    places = {place for each in context.federation.all_exposures for place in (*each.servers, *each.callers)}
     return call_all({place: partial(read, place) for place in sorted(places) if place.datacenter in names}, READ_S)[0]
 
 

@@ -67,4 +67,7 @@ RESULTS = Format("results", 1)
 AGENT_CONFIG = Format("agent configuration", 1)
 DEPLOYMENTS = Format("deployments", 1)
 PROXIES = Format("proxies", 1)
+EXPORTS = Format("exports", 1)
+"""The ConfigMap meshkit-peers, and the documents that the controllers of ServiceExports exchange."""
+
 LAB = Format("lab", 2)

@@ -13,7 +13,9 @@ from meshkit.health import exposures, schedules
 from meshkit.health.catalog import select_checks
 from meshkit.health.observation import Observation
 from meshkit.health.paths import AgentResults
+from meshkit.model.exposure import NONE
 from meshkit.model.federation import SEVERITIES, CheckResult, FederationState, Problem, Severity, Verdict
+from meshkit.model.shared_exposure import expose_controllers
 from meshkit.trace.exposed.summary import ExposureSummary
 
 SEVERITY_BY_VERDICT: dict[Verdict, Severity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
@@ -84,7 +86,9 @@ def _describe_scope(observation: Observation) -> str:
     probes = sum(each.count for each in observation.schedules.values() if isinstance(each, AgentResults))
     parts = [_count(len(observation.datacenters), "datacenter" if observation.federation else "cluster")]
     if observation.federation:
-        parts.append(_count(len(set(observation.exposed.exposures.values())), "exposure"))
+        controllers = expose_controllers([dc.name for dc in observation.datacenters], NONE)
+        names = set(observation.exposed.exposures.values()) - {each.full_name for each in controllers}
+        parts.append(_count(len(names), "exposure"))
     if observation.schedules and not probes:
         return f"{' and '.join(parts)}, but no results of the scheduled probes"
     return f"{', '.join(parts)} and {_count(probes, 'scheduled probe')}"

@@ -6,7 +6,13 @@ from collections.abc import Collection, Iterator
 from functools import partial
 
 from meshkit.checks.check import Check, Violation
+from meshkit.exports.controller.documents import Problem as ExportProblem
+from meshkit.exports.controller.documents import State
+from meshkit.exports.controller.plans import IMPORT_FAILED
 from meshkit.health.observation import Observation
+from meshkit.kubernetes import kubectl
+from meshkit.model.federation import Verdict
+from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 
@@ -34,6 +40,34 @@ def _find_violations(codes: Collection[str], observation: Observation) -> Iterat
         yield Violation("", f"could not check {name}: {why}", hint=hint, verdict="skip", code="exposure_unavailable")
 
 
+def _find_export_problems(observation: Observation) -> Iterator[Violation]:
+    reading = observation.exposed.exports
+    for dc in observation.datacenters:
+        if error := reading.errors.get(dc.name):
+            text = f"could not check the exports of {dc.name}: {error.text}"
+            yield Violation(dc.name, text, hint=error.hint, verdict="skip")
+        for each in reading.states.get(dc.name, State()).problems:
+            verdict: Verdict = "fail" if each.is_error else "warn"
+            text = f"{dc.name}: {each.export}: {each.text}"
+            yield Violation(
+                dc.name, text, hint=_create_export_hint(dc.context, each), verdict=verdict, subject=each.export
+            )
+
+
+def _create_export_hint(context: str, problem: ExportProblem) -> str:
+    namespace, _, name = problem.export.partition("/")
+    command = kubectl(context, namespace)
+    if namespace == SHARED_NAMESPACE:
+        return f"first fix the other problems, then read the log: {command} logs deployment/{CONTROLLER}"
+    if problem.reason == IMPORT_FAILED:
+        return f"remove this obstacle, and wait for the import: {command} get serviceimports"
+    return f"correct the export or its Service: {command} describe serviceexport {name}"
+
+
+def _has_exports(observation: Observation) -> bool:
+    return bool(observation.exposed.exports.states or observation.exposed.exports.errors)
+
+
 def _has_exposures(observation: Observation) -> bool:
     return bool(observation.exposed.exposures or observation.exposed.unavailable)
 
@@ -58,6 +92,15 @@ CHECKS = (
         needs="nothing",
         codes=OF_PATHS,
         applies=_has_exposures,
+    ),
+    Check[Observation](
+        code="export_problem",
+        category=CATEGORY,
+        fact="all ServiceExports are valid, agree with each other and reach all clusters",
+        hint="show the conditions of the exports: kubectl describe serviceexports --all-namespaces",
+        find_violations=_find_export_problems,
+        needs="nothing",
+        applies=_has_exports,
     ),
     Check[Observation](
         code=NOT_ISOLATED,

@@ -33,6 +33,7 @@ UNUSED_S = 7 * 24 * 3600.0
 PAUSE = "meshkit.local/pause:1"
 COREDNS = "meshkit.local/coredns:1"
 ENVOY = "docker.io/envoyproxy/envoy:v1.36.13"
+EXPORTS_DNS = "docker.io/coredns/coredns:1.14.1"
 PROXY_ENVOY = "docker.io/envoyproxy/envoy:v1.39.6"
 """The names that users' clusters pull. The lab's images contain the newest patch of each series that it can install."""
 
@@ -86,7 +87,7 @@ def catalog() -> tuple[Image, ...]:
     }
     return (
         Image(PAUSE, {}, "65535:65535", ("/bin/sleep", "infinity")),
-        Image(COREDNS, {"/coredns": tool("coredns")}, "0", ("/coredns",), shell=False),
+        Image(COREDNS, {"/coredns": tool("coredns")}, "0", ("/coredns",), shell=False, aliases=(EXPORTS_DNS,)),
         Image(
             get_consul_image(),
             consul,

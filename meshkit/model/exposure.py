@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any
+from typing import Any, ClassVar
 
 PROTOCOLS = ("tcp", "http", "http2", "grpc")
 PROXY_LABELS = {"meshkit.dev/proxy": "true"}
@@ -97,6 +98,9 @@ class Exposure:
     member: str = ""
     """The hostname of the one member, in the results of ``split``."""
 
+    is_shared: ClassVar[bool] = False
+    """Whether the exposure uses the clusters' shared proxies, which a controller configures."""
+
     @classmethod
     def from_json(cls, entry: Mapping[str, Any]) -> Exposure:
         """Create an exposure from parsed JSON. Raise TypeError for unknown keys."""
@@ -129,6 +133,24 @@ class Exposure:
         return f"{self.member}.{self.hostname}" if self.member else self.hostname
 
     @property
+    def import_name(self) -> str:
+        """Return the name of the Service that selects the proxies. A member's may be shortened, so it has a hash."""
+        if not self.member:
+            return self.hostname
+        digest = hashlib.sha256(self.dns_name.encode()).hexdigest()[:8]
+        return f"meshkit-{self.member}"[:54] + f"-{digest}"
+
+    @property
+    def service_key(self) -> str:
+        """Return the application's Service, with its namespace if the proxies may run in another one."""
+        return f"{self.namespace}/{self.service}" if self.is_shared else self.service
+
+    @property
+    def pod_hostname(self) -> str:
+        """Return the hostname of a member's pod. The members of a ServiceExport also name their cluster."""
+        return self.member.partition(".")[0]
+
+    @property
     def traffic_name(self) -> str:
         """Return the name in metrics. Traffic rules never have a member's name, so they don't apply to members."""
         return f"{self.member}.{self.name}" if self.member else self.name
@@ -159,6 +181,10 @@ class Exposure:
     def full_name(self) -> str:
         """Return ``NAMESPACE/NAME``, which commands accept even if other namespaces expose the same name."""
         return f"{self.namespace}/{self.hostname}"
+
+    def get_origin(self, caller: Place) -> Place:
+        """Return the namespace whose pods call through a caller's proxies."""
+        return Place(caller.datacenter, self.namespace) if self.is_shared else caller
 
     def has_name(self, name: str) -> bool:
         """Return whether callers or metrics use this name for the exposure."""

@@ -11,6 +11,7 @@ from typing import Any, Literal
 from meshkit.model.exposure import ExposeRequest, Exposure, Place, ProxySettings
 from meshkit.model.nodes import Crowding, LostNode
 from meshkit.model.renewal import Deadline, RenewalState, find_first
+from meshkit.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE, SharedExposure, expose_controllers
 
 DEFAULT_NAMESPACE = "consul"
 DEFAULT_FEDERATION = "mesh"
@@ -66,6 +67,8 @@ class Datacenter:
     """The user's Helm values for Consul. They override meshkit's."""
     probe: Mapping[str, Any] = field(default_factory=dict, hash=False, compare=True)
     """The user's Helm values for the mesh probe."""
+    export_namespaces: tuple[str, ...] = ()
+    """Patterns for the namespaces that take part in ServiceExports (default: all except those of the system)."""
 
     @property
     def has_keeper(self) -> bool:
@@ -110,6 +113,46 @@ class Federation:
     proxies: tuple[ProxySettings, ...] = ()
     proxy_entries: Mapping[str, Sequence[str]] = field(default_factory=dict, compare=False)
     """The ``KEY=VALUE`` settings by ``CLUSTER/NAMESPACE`` that this run takes from a mesh.yaml. Not saved."""
+    service_exports: bool | None = None
+    """Whether controllers follow the clusters' ServiceExports. Only a request to turn them off has False."""
+    export_zone: str = ""
+    """The DNS zone of exported Services, ``none``, or empty for the standard zone."""
+    exports: tuple[SharedExposure, ...] = field(default=(), compare=False)
+    """The exported Services, if this run has read them from the controllers. Not saved."""
+
+    @property
+    def zone(self) -> str:
+        """Return the DNS zone of exported Services, or ``none``."""
+        return self.export_zone or STANDARD_ZONE
+
+    @property
+    def controllers(self) -> tuple[SharedExposure, ...]:
+        """Return the exposures through which the controllers of ServiceExports read from each other."""
+        return expose_controllers([dc.name for dc in self.datacenters], self.zone) if self.service_exports else ()
+
+    @property
+    def services(self) -> tuple[Exposure, ...]:
+        """Return the exposed and the exported Services."""
+        return *self.exposures, *self.exports
+
+    @property
+    def all_exposures(self) -> tuple[Exposure, ...]:
+        """Return everything that needs proxies."""
+        return *self.services, *self.controllers
+
+    def with_exposures_of(self, newer: Federation) -> Federation:
+        """Return a copy with everything that decides about the proxies of a newer desired state."""
+        return replace(
+            self,
+            exposures=newer.exposures,
+            proxies=newer.proxies,
+            service_exports=newer.service_exports,
+            export_zone=newer.export_zone,
+        )
+
+    def is_shared(self, place: Place) -> bool:
+        """Return whether a namespace has a cluster's shared proxies."""
+        return bool(self.service_exports) and place.namespace == SHARED_NAMESPACE
 
     def get_proxy_settings(self, place: Place) -> ProxySettings:
         """Return the user's settings for the proxies of a namespace."""

@@ -315,7 +315,8 @@ refusals:
 #   format           corefile, stub-domains or servers, see meshkit/federation/dns/zone.py
 #   log              kubectl's arguments to read the DNS server's log, if it is not in kube-system
 #   limit            hint for clusters in which the setting fits but has no effect
-#   enable, disable  commands for users, if the setting can't be changed through the Kubernetes API
+#   enable, disable  commands for users, if the setting can't be changed through the Kubernetes API. create_commands in
+#                    meshkit/federation/dns/forwarding.py fills the placeholders.
 dns:
   # https://docs.redhat.com/en/documentation/openshift_container_platform/latest/html/networking_operators/dns-operator
   openshift:
@@ -357,19 +358,19 @@ dns:
     enable: |-
       # Add this block to the Corefile of your NodeClass: https://docs.aws.amazon.com/eks/latest/userguide/auto-coredns.html
       {block}
-    disable: "# Remove the block for the zone consul from the Corefile of your NodeClass."
+    disable: "# Remove the block for the zone {zone} from the Corefile of your NodeClass."
   # https://docs.cloud.google.com/kubernetes-engine/docs/concepts/kube-dns: Autopilot uses Cloud DNS, which reaches only
   # addresses in the VPC network.
   gke-autopilot:
     feature: gke-autopilot
     enable: |-
-      kubectl --context {context} -n {namespace} expose service meshkit-dns --name meshkit-dns-internal --type LoadBalancer --protocol UDP --port 53 --target-port 8600 --labels app.kubernetes.io/managed-by=meshkit --overrides '{"metadata": {"annotations": {"networking.gke.io/load-balancer-type": "Internal"}}}'
-      kubectl --context {context} -n {namespace} get service meshkit-dns-internal --watch    # until it has an external IP
-      gcloud dns managed-zones create consul --description Consul --visibility private --dns-name consul. --networks NETWORK --forwarding-targets EXTERNAL_IP
-      # With the light chart, add a NetworkPolicy that allows UDP 8600 from 35.199.192.0/19 to Consul's servers.
+      kubectl --context {context} -n {namespace} expose service {service} --name {service}-internal --type LoadBalancer --protocol UDP --port 53 --target-port {port} --labels app.kubernetes.io/managed-by=meshkit --overrides '{"metadata": {"annotations": {"networking.gke.io/load-balancer-type": "Internal"}}}'
+      kubectl --context {context} -n {namespace} get service {service}-internal --watch    # until it has an external IP
+      gcloud dns managed-zones create {zone_name} --description meshkit --visibility private --dns-name {zone}. --networks NETWORK --forwarding-targets EXTERNAL_IP
+      # If a NetworkPolicy selects the Service's pods, allow UDP {port} from 35.199.192.0/19.
     disable: |-
-      gcloud dns managed-zones delete consul
-      kubectl --context {context} -n {namespace} delete service meshkit-dns-internal --ignore-not-found
+      gcloud dns managed-zones delete {zone_name}
+      kubectl --context {context} -n {namespace} delete service {service}-internal --ignore-not-found
   # GKE Standard: https://cloud.google.com/kubernetes-engine/docs/how-to/kube-dns
   kube-dns:
     config: kube-dns
@@ -379,8 +380,8 @@ dns:
     limit: "if the cluster uses Cloud DNS, which can't reach a ClusterIP, use an internal load balancer as in
       docs/guides/dns.md#cloud-dns"
   other:
-    enable: "# Forward the zone consul to {address} in the configuration of your DNS server."
-    disable: "# Remove the zone consul from the configuration of your DNS server."
+    enable: "# Forward the zone {zone} to {address} in the configuration of your DNS server."
+    disable: "# Remove the zone {zone} from the configuration of your DNS server."
 
 plugins:
   kubelogin:

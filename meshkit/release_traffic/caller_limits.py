@@ -12,6 +12,7 @@ from meshkit.deploy.target import Target
 from meshkit.errors import ForbiddenError, UsageError
 from meshkit.events import Note
 from meshkit.expose import proxy_objects
+from meshkit.expose.planning.objects import is_own
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.kubernetes import get_value
@@ -41,7 +42,7 @@ def _require_no_policy(context: Context, service: str, item: tuple[str, Target])
     name, target = item
     live = context.kube[name].list("NetworkPolicy", target.site.cluster.namespace)
     for each in (*live, *(each for each in target.objects if each["kind"] == "NetworkPolicy")):
-        if not proxy_objects.is_own(each) and "Ingress" in (get_value(each, "spec.policyTypes") or ["Ingress"]):
+        if not is_own(each) and "Ingress" in (get_value(each, "spec.policyTypes") or ["Ingress"]):
             raise UsageError(
                 f"callers of Service {service} would bypass NetworkPolicy {each['metadata']['name']} through "
                 "the proxies",

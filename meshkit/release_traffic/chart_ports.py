@@ -10,7 +10,7 @@ from meshkit.deploy.release import Expose
 from meshkit.deploy.routed_services import SUFFIX
 from meshkit.deploy.target import Target
 from meshkit.errors import UsageError
-from meshkit.expose.service_ports import detect_protocol
+from meshkit.expose.planning.services import detect_protocol
 from meshkit.kubernetes import get_value
 from meshkit.model.exposure import ExposedPort, Exposure
 

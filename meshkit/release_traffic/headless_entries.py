@@ -12,6 +12,7 @@ from meshkit.deploy.target import Target
 from meshkit.errors import UsageError
 from meshkit.expose import exposures, headless, members
 from meshkit.expose.members import HeadlessService
+from meshkit.expose.planning.services import is_headless
 from meshkit.federation.context import Context
 from meshkit.model.exposure import Exposure, Place, Source
 from meshkit.release_traffic import entry_options, release_exposures
@@ -24,7 +25,7 @@ def derive(link: MeshLink, release: Release, entry: Expose, targets: Mapping[str
     serving = {name: each for name, each in services.items() if each}
     known = link.get_planned_federation()
     old = exposures.find_or_create(known, release.namespace, entry.service, entry.service)
-    if not any(map(members.is_headless, serving.values())):
+    if not any(map(is_headless, serving.values())):
         is_elsewhere = old.headless and not serving and old.datacenters[0] not in targets
         return old if is_elsewhere and old.release == release.name else None
     release_exposures.require_owner(known, release, old, is_headless=True)
@@ -87,6 +88,6 @@ def settle(context: Context, exposure: Exposure, objects: Mapping[str, Sequence[
     datacenter = exposure.datacenters[0]
     if datacenter not in objects:
         return exposure
-    if not members.is_headless(rendered_objects.get_services(objects[datacenter]).get(exposure.service)):
+    if not is_headless(rendered_objects.get_services(objects[datacenter]).get(exposure.service)):
         return replace(exposure, sources=())
     return headless.refresh(context, exposure, context.federation.exposures)

@@ -8,7 +8,7 @@ from dataclasses import replace
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.config.helm_values import merge
 from meshkit.deploy import rendered_objects, routed_services
-from meshkit.expose import proxy_objects
+from meshkit.expose.planning.objects import is_own
 from meshkit.kubernetes import MANAGED
 from meshkit.model.exposure import PROXY_LABELS, Exposure
 
@@ -19,7 +19,7 @@ def hand_over(kube: Kube, exposed: Iterable[Exposure]) -> None:
         ref = Ref("Service", each.hostname, each.namespace)
         ownership = rendered_objects.get_ownership(each.release, each.namespace)
         found = kube.get(ref)
-        if found and proxy_objects.is_own(found):
+        if found and is_own(found):
             kube.patch(ref, merge(ownership, {"metadata": {"labels": dict.fromkeys(PROXY_LABELS)}}))
         elif found and not routed_services.is_routed(found) and not kube.get(replace(ref, name=each.service)):
             kube.create(merge(routed_services.create_pods_service(found), ownership))

@@ -225,7 +225,7 @@ def read_proxies(context: Context, dc: Datacenter, since_s: float) -> Iterator[F
 
     Never read Envoy's configuration in these pods, because their private keys are part of it.
     """
-    for place in proxy_config.find_places(context.federation.exposures, dc.name):
+    for place in proxy_config.find_places(context.federation.all_exposures, dc.name):
         try:
             yield from _read_namespace(context, replace(dc, namespace=place.namespace), place, since_s)
         except MeshkitError as error:

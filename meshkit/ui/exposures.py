@@ -22,5 +22,5 @@ def read_exposures(context: Context) -> ExposureSummary:
             shown = replace(known, federation=context.federation)
             shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
     stored = current.federation if (current := context.state.identity()) else context.federation
-    federation = replace(context.federation, exposures=stored.exposures, proxies=stored.proxies)
+    federation = context.federation.with_exposures_of(stored)
     return examine_exposures(replace(context, federation=federation))

@@ -113,7 +113,9 @@ def create_overview(world: World, previous: Overview | None = None) -> Overview:
         groups=_create_groups(clusters),
         flows=flows,
         services=links.find_services(clusters, flows, now),
-        has_current_exposures=not any(part.is_outdated(now) for part in parts if part.at or world.federation.exposures),
+        has_current_exposures=not any(
+            part.is_outdated(now) for part in parts if part.at or world.federation.all_exposures
+        ),
         selection=world.selection,
         releases=releases.find_releases(clusters, now),
         steady=(previous.steady if previous else SteadyRanks()).update(flows, now),

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from meshkit.errors import MeshkitError
+from meshkit.exports import reader
 from meshkit.expose import proxy_status
 from meshkit.expose.flows import Flow, merge_flows
 from meshkit.expose.meter import Meter, read_sample
@@ -16,8 +17,8 @@ from meshkit.expose.proxy_config import find_places
 from meshkit.federation import shared_state
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.exposure import Place, split_all
-from meshkit.model.federation import Datacenter
+from meshkit.model.exposure import Exposure, Place, split_all
+from meshkit.model.federation import Datacenter, Federation
 
 UNKNOWN = "unknown"
 STEPS = 5
@@ -42,7 +43,7 @@ class TrafficReader:
     def __init__(self, context: Context, dc: Datacenter) -> None:
         self._context = context
         self._dc = dc
-        self._exposures = context.federation.exposures
+        self._exposures = context.federation.services
         self._meters: dict[Place, Meter] = {}
         self._reads = 0
         self._read_at = 0.0
@@ -52,7 +53,7 @@ class TrafficReader:
         if self._reads % STEPS == 0:
             with suppress(MeshkitError):  # keep the last known exposures
                 if copy := shared_state.read(self._context.kube[self._dc.name], self._dc.namespace):
-                    self._exposures = copy.identity.federation.exposures
+                    self._exposures = self._read_services(copy.identity.federation)
         places = find_places(self._exposures, self._dc.name)
         calls = {place: partial(read_sample, self._context, place) for place in places}
         samples, errors = call_all(calls, proxy_status.TIMEOUT_S)
@@ -61,7 +62,7 @@ class TrafficReader:
         self._meters = {place: kept.get(place) or Meter(STEPS) for place in samples}
         self._reads = 0 if errors else self._reads + 1
         self._read_at = now
-        served = split_all(each for each in self._exposures if self._dc.name in each.datacenters)
+        served = [each for each in split_all(self._exposures) if self._dc.name in each.datacenters]
         services = {each.traffic_name: UNKNOWN for each in served}
         names = {each.get_key(port): each.traffic_name for each in served for port in each.ports}
         missing = {place.namespace: error.text for place, error in errors.items()}
@@ -72,5 +73,12 @@ class TrafficReader:
             for key, state in (each for reading in sample.readings.values() for each in reading.exports.items()):
                 if services.get(name := names.get(key, key.partition(".")[0])) in (UNKNOWN, READY):
                     services[name] = state
-        flows = merge_flows(flow for meter in self._meters.values() for flow in meter.get_flows())
-        return ClusterTraffic(flows, services, missing)
+        hidden = {each.name for each in self._context.federation.controllers}
+        flows = (flow for meter in self._meters.values() for flow in meter.get_flows() if flow.service not in hidden)
+        return ClusterTraffic(merge_flows(flows), services, missing)
+
+    def _read_services(self, stored: Federation) -> tuple[Exposure, ...]:
+        self._context = replace(self._context, federation=self._context.federation.with_exposures_of(stored))
+        exports = reader.read(self._context, [self._dc])
+        self._context.raise_errors(exports.errors, total=1)
+        return exports.add_to(self._context).federation.services

@@ -8,7 +8,8 @@ import pytest
 from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, FakeTraffic, list_kills
 from meshkit.backends.base.kube import Ref
-from meshkit.expose import meter, proxy_objects
+from meshkit.expose import meter
+from meshkit.expose.planning.objects import is_own
 from meshkit.expose.pod.names import NO_PODS, RULES
 from meshkit.release_traffic.valves import Valves
 
@@ -134,7 +135,7 @@ def test_kill_leaves_serving_cluster(fleet, is_blue_green, is_bad):
 def test_cluster_without_release_stays_caller_and_can_return(fleet):
     fleet.run("deploy delete backend --context gke --yes")
     fleet.deploy("bad", "", 1)
-    assert proxy_objects.is_own(fleet.world.clusters["gke"].find(SERVICE))
+    assert is_own(fleet.world.clusters["gke"].find(SERVICE))
     assert (fleet.read_tags(), read_exposures(fleet)[0].datacenters) == ("1 1 -", ("aks", "eks"))
     fleet.deploy("1")
     fleet.run("deploy delete backend --yes")

@@ -13,9 +13,9 @@ from meshkit.api import plain_traces
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import UnreachableError
 from meshkit.expose import proxy_status
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod.names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
 from meshkit.expose.pod.task_errors import MISSING
-from meshkit.expose.proxy_config import get_identity
 from meshkit.federation import runner
 from meshkit.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.model.exposure import Place

@@ -72,6 +72,13 @@ groups:
             The maximum is a share of @loss@ in @window@.
             Find the broken hop: meshkit trace {{ $labels.src_cluster }}/{{ $labels.src_namespace }}
             {{ $labels.dst_cluster }}/{{ reReplaceAll "/.*" "" $labels.exposure }}/{{ $labels.target }}
+      - alert: MeshExportProblem
+        expr: max by (src_cluster, exposure) (meshkit_export_problem)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "the export {{ $labels.exposure }} is refused, has a conflict or doesn't arrive in {{ $labels.src_cluster }}"
+          description: "Callers may get an older version of the Service, or none. Show the reason and its fix: meshkit check"
       - alert: MeshProxyTaskFailing
         expr: max by (src_cluster, src_namespace, task) (meshkit_proxy_task_failing)
         for: @down@

@@ -9,7 +9,7 @@ from expose.apps import CALLING, SERVING
 from federation.mesh import wait_for
 from verdict.shop import SERVICES
 
-from meshkit.expose.proxy_config import get_identity
+from meshkit.expose.planning.configs import get_identity
 from meshkit.model.exposure import Place
 
 PROXY = "meshkit-proxy"

@@ -19,7 +19,7 @@ from meshkit.expose.pod.configurator import Configurator
 from meshkit.expose.pod.consul_reader import ConsulReader
 from meshkit.expose.pod.counter_reader import CounterReader
 from meshkit.expose.pod.hosts import HostChecker
-from meshkit.expose.pod.names import CONFIG_KEY, MEMBER_LABEL, PROXY, RULES
+from meshkit.expose.pod.names import CONFIG_KEY, PROXY, RULES
 from meshkit.expose.pod.peers import PeerReport
 from meshkit.expose.pod.state import SharedState
 from meshkit.pods.inside.errors import ProgramError
@@ -166,8 +166,7 @@ class Agent:
             self._report("credentials", "")
 
     def _watch_endpoints(self) -> None:
-        selector = f"kubernetes.io/service-name,!{MEMBER_LABEL}"
-        for found in readers.watch("apis/discovery.k8s.io/v1", "endpointslices", labelSelector=selector):
+        for found in readers.watch_slices():
             self.state.update_view(slices=found)
             self._report("endpoints", "")
 

@@ -41,7 +41,8 @@ class Configurator:
                 self._start_watcher(identity, report)
 
     def _decide(self, snapshot: Snapshot) -> Applied:
-        view = replace(snapshot.view, detours=self._plan_detours(snapshot))
+        # The pods of other Services must not cause new files.
+        view = replace(snapshot.view, slices=snapshot.view.list_used_slices(), detours=self._plan_detours(snapshot))
         routings = {
             port["key"]: routing.decide(view, port, snapshot.get_reports(port), snapshot.applied.get_routing(port))
             for port in view.imports

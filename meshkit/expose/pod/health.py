@@ -42,6 +42,7 @@ GAUGES = {
     "meshkit_exposure_up": "1 if callers in the namespace can use the exposed port.",
     "meshkit_exposure_problem": "1 while callers can't use the port. The reason is a code for meshkit explain.",
     "meshkit_exposure_missing_members": "Pods of a headless Service that are not exposed.",
+    "meshkit_export_problem": "1 while a ServiceExport is refused, has a conflict, or can't be imported.",
     "meshkit_traffic_state": "1 for the state of the port in the serving cluster.",
     "meshkit_proxy_task_failing": "1 while a task of the proxy's agent fails.",
     "meshkit_proxy_problem": "1 for each cause of the failing tasks. The reason is a code for meshkit explain.",
@@ -89,7 +90,7 @@ def create_families(view: View, status: ProxyStatus | None, *, has_started: bool
 
 
 def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iterator[Point]:
-    member = port["hostname"].rpartition(".")[0]
+    member = port["name"].rpartition(".")[0]
     labels: Labels = (
         ("exposure", port["exposure"]),
         ("port", str(port["port"])),
@@ -128,6 +129,8 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
         if text := view.leaf.get(key):
             time = datetime.fromisoformat(text).timestamp()
             yield f"meshkit_proxy_certificate_not_{name}_timestamp_seconds", (), time
+    for exposure, reason in view.config.get("problems", ()):
+        yield "meshkit_export_problem", (("exposure", exposure), ("reason", reason)), 1
     for each in view.headless_services:
         missing = view.list_hostnames(each["service"]) - set(each["members"])
         yield "meshkit_exposure_missing_members", (("exposure", each["exposure"]),), len(missing)

@@ -19,6 +19,15 @@ WHOLE = 100_000
 MEMORY_VARIABLE = "ENVOY_MEMORY_BYTES"
 """The variable that tells the init container Envoy's memory limit."""
 
+SHARED_VARIABLE = "SHARED_PROXIES"
+"""The variable that tells an agent to watch the pods of all namespaces."""
+
+ALL = "*"
+"""In the traffic rules: all services of a datacenter."""
+
+EXPORT_SEPARATOR = "_"
+"""An exported Service has the name ``SERVICE_NAMESPACE``. No other exposure's name has this character."""
+
 CONFIG_KEY = "config.json"
 ADMIN_PORT = 19000
 AGENT_PORT = 9100
@@ -56,6 +65,9 @@ REFUSAL = "application refused: "
 
 MEMBER_LABEL = "meshkit.dev/member"
 """The label of the Service that stands for one member of a headless Service. Its EndpointSlices get it too."""
+
+IMPORT_LABEL = "meshkit.dev/import"
+"""The label of the objects that a controller derives from ServiceExports. Its value is ``true``."""
 
 STATUS = "status"
 """The route at which a proxy reports the states of its exports to other proxies."""

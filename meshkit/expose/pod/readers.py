@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 import time
 from collections.abc import Iterator
@@ -11,11 +12,11 @@ from http.client import HTTPException
 from typing import Any
 from urllib.request import Request, urlopen
 
-from meshkit.expose.pod.names import PROGRAM_MAP, PROXY, PROXY_LABEL
+from meshkit.expose.pod.names import IMPORT_LABEL, MEMBER_LABEL, PROGRAM_MAP, PROXY, PROXY_LABEL, SHARED_VARIABLE
 from meshkit.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.expose.pod.state import SharedState
 from meshkit.expose.pod.task_errors import MISSING
-from meshkit.expose.pod.view import Json
+from meshkit.expose.pod.view import SERVICE_LABEL, Json, trim_slice
 from meshkit.pods.inside import kubernetes
 from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.log import log_bug
@@ -30,6 +31,16 @@ MAX_KEYS_BYTES = 1 << 20
 def watch(api: str, resource: str, **selectors: str) -> Iterator[list[Json]]:
     """Yield the matching objects of this namespace at once and after each change, for a minute."""
     return kubernetes.ApiClient(kubernetes.find_server()).watch(api, resource, **selectors)
+
+
+def watch_slices() -> Iterator[list[Json]]:
+    """Yield the EndpointSlices of Services at once and after each change. Shared proxies serve all namespaces."""
+    api = "apis/discovery.k8s.io/v1"
+    selector = f"{SERVICE_LABEL},!{MEMBER_LABEL}"
+    if not os.environ.get(SHARED_VARIABLE):
+        return watch(api, "endpointslices", labelSelector=selector)
+    client = kubernetes.ApiClient(kubernetes.find_server())
+    return client.follow(f"/{api}/endpointslices", trim_slice, labelSelector=f"{selector},!{IMPORT_LABEL}")
 
 
 def watch_data(kind: str, name: str, *keys: str) -> Iterator[Json]:

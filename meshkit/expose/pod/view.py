@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, NotRequired, TypedDict, cast
 
 from meshkit.expose.pod.names import (
+    ALL,
     DEFAULT_LIMITS,
     DRAINED,
+    EXPORT_SEPARATOR,
     MESH_PORT,
     NEW_PORT_NAME,
     NO_HOST,
@@ -21,6 +24,7 @@ from meshkit.expose.pod.names import (
 
 Json = dict[str, Any]
 Address = tuple[str, int]
+SERVICE_LABEL = "kubernetes.io/service-name"
 
 
 class Import(TypedDict):
@@ -125,7 +129,7 @@ class View:
     """The gateways and proxies whose nodes seem to be lost, and those that have ended normally."""
     detours: Mapping[str, Detour] = field(default_factory=dict)
 
-    @property
+    @cached_property
     def imports(self) -> Sequence[Import]:
         """Return the ports that this namespace calls."""
         defaults = {"service": "", "outage_s": 0, "overflow": []}  # released versions write fewer keys
@@ -175,7 +179,10 @@ class View:
 
     def is_drained(self, name: str, datacenter: str) -> bool:
         """Return whether a datacenter must get no new requests for a service."""
-        return datacenter in self.rules.get("drained", {}).get(name, ())
+        drained = self.rules.get("drained", {})
+        # A Service may be exported after the drain of its datacenter. The names of members have dots.
+        follows_all = EXPORT_SEPARATOR in name and "." not in name
+        return datacenter in drained.get(name, ()) or (follows_all and datacenter in drained.get(ALL, ()))
 
     def has_entrance(self, port: Import) -> bool:
         """Return whether an import's Service leads to its listener. Assume that until the Service has been read."""
@@ -222,6 +229,12 @@ class View:
         """Return whether the ready pods of a Service are on different nodes."""
         return len({each.get("nodeName") for each in self._list_ready(export["service"])}) > 1
 
+    def list_used_slices(self) -> list[Mapping[str, Any]]:
+        """Return the EndpointSlices of the proxies and of the Services that they serve."""
+        services = {PROXY, *(each["service"] for each in self.headless_services)}
+        services |= {each["member"]["service"] if "member" in each else each["service"] for each in self.exports}
+        return [each for service in sorted(services) for each in self._list_slices(service)]
+
     def get_detour(self, identity: str) -> Detour:
         """Return the detour to a peer."""
         return self.detours.get(identity, Detour())
@@ -229,9 +242,7 @@ class View:
     def _find_member(self, member: Member, condition: str) -> list[str]:
         """Return at most one address. During a restart, a Service can list both the old pod and the new one."""
         found = [
-            each
-            for each in self._list_ready(member["service"], condition)
-            if each.get("hostname") == member["hostname"]
+            each for each in self._list_ready(member["service"], condition) if get_hostname(each) == member["hostname"]
         ]
         found.sort(key=lambda each: (bool(each.get("conditions", {}).get("terminating")), each["addresses"]))
         return [each["addresses"][0] for each in found[:1]]
@@ -240,10 +251,21 @@ class View:
         for each in self._list_slices(service):
             yield from _list_endpoints(each, condition)
 
-    def _list_slices(self, service: str) -> Iterator[Mapping[str, Any]]:
+    def _list_slices(self, service: str) -> Sequence[Mapping[str, Any]]:
+        """Return the slices of ``[NAMESPACE/]SERVICE``."""
+        return self._slices_by_service.get(service, ())
+
+    @cached_property
+    def _slices_by_service(self) -> Mapping[str, Sequence[Mapping[str, Any]]]:
+        own = self.config.get("namespace")
+        found: dict[str, list[Mapping[str, Any]]] = {}
         for each in self.slices or ():
-            if each["metadata"]["labels"]["kubernetes.io/service-name"] == service:
-                yield each
+            namespace = each["metadata"].get("namespace", own)
+            name = each["metadata"]["labels"][SERVICE_LABEL]
+            found.setdefault(f"{namespace}/{name}", []).append(each)
+            if namespace == own:
+                found.setdefault(name, []).append(each)
+        return found
 
     def get_state(self, export: Export) -> str:
         """Return whether an export is ready for requests, or why not."""
@@ -254,6 +276,25 @@ class View:
         if export["host"]:
             return NO_HOST if export["key"] in self.failed_hosts else READY
         return READY if self.find_endpoints(export) else NO_PODS
+
+
+def get_hostname(endpoint: Json) -> str:
+    """Return an endpoint's name in DNS, which is its address with dashes unless the pod has a hostname."""
+    return str(endpoint.get("hostname") or endpoint["addresses"][0].replace(".", "-"))
+
+
+def trim_slice(endpoint_slice: Json) -> Json:
+    """Return only the fields that a view reads, so that the slices of a whole cluster fit into memory."""
+    metadata = endpoint_slice["metadata"]
+    keys = ("addresses", "conditions", "hostname", "nodeName")
+    return {
+        "metadata": {"namespace": metadata["namespace"], "labels": {SERVICE_LABEL: metadata["labels"][SERVICE_LABEL]}},
+        "addressType": endpoint_slice["addressType"],
+        "ports": endpoint_slice.get("ports"),
+        "endpoints": [
+            {key: each[key] for key in keys if key in each} for each in endpoint_slice.get("endpoints") or ()
+        ],
+    }
 
 
 def _list_endpoints(endpoint_slice: Mapping[str, Any], condition: str) -> list[Json]:

@@ -22,7 +22,7 @@ from meshkit.platforms.catalog import list_features_with_values
 _FEDERATION_OPTIONS = ("primary", "chart", "chart_version", "chart_repo", "image_registry")
 """Options that apply to the whole federation."""
 
-LOCAL = frozenset({"context", "datacenters", "dns", "expose", "exposures", "proxies", "proxy_entries"})
+LOCAL = frozenset({"context", "datacenters", "dns", "exports", "expose", "exposures", "proxies", "proxy_entries"})
 VALUES = {"values": "Helm values", "probe": "Helm values of the mesh probe"}
 """Fields whose values are not shown, because they can contain secrets."""
 
@@ -36,7 +36,7 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
     if known is None or named.chart_version != known.chart_version:
         chart_versions.refuse_defect(named.chart_version)
     if known is None:
-        return named
+        return switch_exports(named, is_wanted=named.service_exports)
     _refuse_federation_changes(named, known, named.primary.name if given is None else (given.get("primary") or ""))
     if get_chart(known).selects_consul and named.chart_version not in ("", known.chart_version):
         known = _remove_versions(known)
@@ -66,7 +66,14 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
         expose=named.expose,
         proxies=known.proxies,
         proxy_entries=named.proxy_entries,
+        service_exports=switch_exports(known, is_wanted=named.service_exports).service_exports,
+        export_zone=named.export_zone or known.export_zone,
     )
+
+
+def switch_exports(federation: Federation, *, is_wanted: bool | None) -> Federation:
+    """Return a federation with or without ServiceExports. None leaves the choice as it is."""
+    return federation if is_wanted is None else replace(federation, service_exports=is_wanted or None)
 
 
 def find_unnamed(named: Federation, known: Federation | None) -> tuple[Datacenter, ...]:
@@ -218,4 +225,4 @@ def _format(value: object) -> str:
         return ", ".join(map(str, value)) or "none"
     if isinstance(value, Mapping):
         return ", ".join(f"{key} ({_format(each)})" if each else str(key) for key, each in value.items()) or "none"
-    return "none" if value == "" else str(value)
+    return "none" if value in ("", None) else str(value)

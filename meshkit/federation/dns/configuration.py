@@ -1,4 +1,4 @@
-"""Read how a cluster's DNS server is configured, and write meshkit's entry for names under ``.consul``."""
+"""Read how a cluster's DNS server is configured, and write meshkit's entry for a zone."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.consul.names import DNS_SERVICE
 from meshkit.errors import ConflictError, MeshkitError
 from meshkit.federation.cluster_features import read_features
-from meshkit.federation.dns import corefile, zone
+from meshkit.federation.dns import corefile
+from meshkit.federation.dns.zone import CONSUL, EDITORS, Zone, find_stub_address, use_udp
+from meshkit.federation.dns.zone import has_zone as is_forwarded
 from meshkit.kubernetes import MANAGED
 from meshkit.model.federation import Datacenter
 from meshkit.platforms.catalog import DnsSetting, get_catalog
@@ -31,7 +32,7 @@ ATTEMPTS = 5
 
 @dataclass(frozen=True)
 class Configuration:
-    """The DNS server's setting for the zone ``consul``. ``address`` is the address of meshkit's Service, or empty.
+    """The DNS server's setting for a zone. ``address`` is the address of meshkit's Service, or empty.
 
     ``enabled`` and ``disabled`` are the ``current`` value with and without meshkit's entry. ``user_object`` is the
     object in which users forward the zone themselves.
@@ -44,6 +45,7 @@ class Configuration:
     enabled: Any = None
     disabled: Any = None
     user_object: str = ""
+    zone: Zone = CONSUL
 
     @property
     def ref(self) -> Ref:
@@ -68,7 +70,7 @@ class Configuration:
             return "manual"
         if self.current == self.disabled:
             return "disabled"
-        return "enabled" if self.address and self.current in (self.enabled, zone.use_udp(self.enabled)) else "outdated"
+        return "enabled" if self.address and self.current in (self.enabled, use_udp(self.enabled)) else "outdated"
 
     @property
     def needs_tcp(self) -> bool:
@@ -84,23 +86,22 @@ class Configuration:
         return self.state in ("enabled", "outdated") or (self.state == "manual" and bool(self.address))
 
 
-def read(kube: Kube, dc: Datacenter) -> Configuration:
+def read(kube: Kube, dc: Datacenter, zone: Zone = CONSUL) -> Configuration:
     """Read the configuration of a cluster's DNS server."""
-    service = kube.get(Ref("Service", DNS_SERVICE, dc.namespace))
+    service = kube.get(Ref("Service", zone.service, zone.namespace or dc.namespace))
     address = str(service["spec"]["clusterIP"]) if service else ""
     configs = _read_config_maps(kube)
     features = read_features(kube)
     setting = next(each for each in get_catalog().dns if _fits(each, configs, features))
-    blank = Configuration(setting, address)
+    blank = Configuration(setting, address, zone=zone)
     if not setting.object:
         return blank
     found = kube.get(blank.ref)
     section, _, key = setting.field.partition(".")
     current = _get_section(found, section).get(key)
-    if setting.format == "stub-domains" and _has_users_stub_domain(found, current, address):
-        return Configuration(
-            setting,
-            address=address,
+    if setting.format == "stub-domains" and _has_users_stub_domain(found, current, address, zone):
+        return replace(
+            blank,
             found=found,
             current=current,
             enabled=current,
@@ -108,30 +109,30 @@ def read(kube: Kube, dc: Datacenter) -> Configuration:
             user_object=str(blank.ref),
         )
     main = _get_section(configs.get("coredns"), "data").get(corefile.MAIN, "")
-    edit = zone.EDITORS[setting.format]
+    edit = EDITORS[setting.format]
     try:
-        disabled = edit(current, "", main)
-        enabled = edit(current, address or PLACEHOLDER, main)
+        disabled = edit(current, "", main, zone)
+        enabled = edit(current, address or PLACEHOLDER, main, zone)
     except MeshkitError as error:
         error.scope = dc.name
         error.hint = f"repair {blank.name} in namespace {NAMESPACE}"
         raise
     if setting.format == "corefile":
-        user_object = _find_corefile_zone(configs, {key: disabled or ""})
+        user_object = _find_corefile_zone(configs, {key: disabled or ""}, zone)
     else:
-        user_object = str(blank.ref) if zone.has_zone(disabled) else ""
+        user_object = str(blank.ref) if is_forwarded(disabled, zone) else ""
     if user_object:
         enabled = disabled  # CoreDNS does not start if two server blocks have the same zone
     return replace(blank, found=found, current=current, enabled=enabled, disabled=disabled, user_object=user_object)
 
 
-def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False) -> bool:
+def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False, zone: Zone = CONSUL) -> bool:
     """Add or remove meshkit's entry, which forwards over TCP unless ``udp`` is set. Return whether anything changed."""
     for _ in range(ATTEMPTS):
-        seen = read(kube, dc)
+        seen = read(kube, dc, zone)
         value = seen.disabled
         if enabled:
-            value = zone.use_udp(seen.enabled) if udp else seen.enabled
+            value = use_udp(seen.enabled) if udp else seen.enabled
         if value == seen.current:
             return False
         try:
@@ -150,15 +151,15 @@ def has_zone(kube: Kube) -> bool:
     """Return whether CoreDNS or kube-dns forwards the zone ``consul``, with meshkit's entry or a user's."""
     configs = _read_config_maps(kube)
     if "coredns" not in configs:
-        return zone.has_zone(_get_section(configs.get("kube-dns"), "data").get("stubDomains"))
-    return bool(_find_corefile_zone(configs, {}))
+        return is_forwarded(_get_section(configs.get("kube-dns"), "data").get("stubDomains"))
+    return bool(_find_corefile_zone(configs, {}, CONSUL))
 
 
 def _read_config_maps(kube: Kube) -> dict[str, Manifest]:
     return {name: found for name in CONFIG_MAPS if (found := kube.get(Ref("ConfigMap", name, NAMESPACE)))}
 
 
-def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, str]) -> str:
+def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, str], zone: Zone) -> str:
     """Return the ConfigMap through which CoreDNS forwards the zone, or an empty string. ``replaced`` overrides files.
 
     Only the Corefile and its imports count. The ConfigMaps also contain hosts files, zone files and backups.
@@ -169,24 +170,28 @@ def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, 
 
     files = get_files("coredns")
     custom = get_files("coredns-custom")
-    if corefile.has_zone(corefile.expand_imports(files, {})):
+    if corefile.has_zone(corefile.expand_imports(files, {}), zone.domain):
         return "configmap/coredns"
-    return "configmap/coredns-custom" if corefile.has_zone(corefile.expand_imports(files, custom)) else ""
+    return "configmap/coredns-custom" if corefile.has_zone(corefile.expand_imports(files, custom), zone.domain) else ""
 
 
-def _has_users_stub_domain(found: Manifest | None, text: str | None, address: str) -> bool:
+def _has_users_stub_domain(found: Manifest | None, text: str | None, address: str, zone: Zone) -> bool:
     """Return whether users wrote a stub domain for the zone, even one that has the form of meshkit's entry.
 
     meshkit's entry has the address of its Service or of its annotation. Entries of earlier versions have no annotation,
     but the API server records whether meshkit wrote them.
     """
     metadata = _get_section(found, "metadata")
-    written = zone.find_stub_address(text)
-    is_ours = written in (address, _get_section(metadata, "annotations").get(ADDRESS_ANNOTATION)) or any(
+    written = find_stub_address(text, zone)
+    is_ours = written in (address, _get_section(metadata, "annotations").get(_get_annotation(zone))) or any(
         entry.get("manager") == FIELD_MANAGER and "f:stubDomains" in (entry.get("fieldsV1") or {}).get("f:data", ())
         for entry in metadata.get("managedFields") or ()
     )
-    return zone.has_zone(text) and not (written and is_ours)
+    return is_forwarded(text, zone) and not (written and is_ours)
+
+
+def _get_annotation(zone: Zone) -> str:
+    return ADDRESS_ANNOTATION if zone == CONSUL else f"{ADDRESS_ANNOTATION}-{zone.domain}"
 
 
 def _save(kube: Kube, seen: Configuration, value: Any) -> None:
@@ -203,7 +208,7 @@ def _save(kube: Kube, seen: Configuration, value: Any) -> None:
     else:
         changed: Manifest = {"resourceVersion": version}
         if seen.setting.format == "stub-domains":
-            changed = {**changed, "annotations": {ADDRESS_ANNOTATION: zone.find_stub_address(value) or None}}
+            changed["annotations"] = {_get_annotation(seen.zone): find_stub_address(value, seen.zone) or None}
         kube.patch(seen.ref, {"metadata": changed, section: {key: value}})
 
 

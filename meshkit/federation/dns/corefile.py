@@ -6,8 +6,6 @@ import re
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 
-from meshkit.consul.names import DOMAIN
-
 MAIN = "Corefile"
 DEFAULT_PORT = "53"
 MAX_IMPORTS = 100
@@ -49,13 +47,13 @@ def find_root_port(text: str) -> str:
     return next((port for zone, port in _list_zones(text) if not zone), "")
 
 
-def has_zone(text: str) -> bool:
-    """Return whether a Corefile forwards the zone ``consul``, or has a server block for it on the root zone's port."""
+def has_zone(text: str, domain: str) -> bool:
+    """Return whether a Corefile forwards a zone, or has a server block for it on the root zone's port."""
     root = find_root_port(text) or DEFAULT_PORT
-    if any((zone, port or DEFAULT_PORT) == (DOMAIN, root) for zone, port in _list_zones(text)):
+    if any((zone, port or DEFAULT_PORT) == (domain, root) for zone, port in _list_zones(text)):
         return True
     forwarded = (words[1] for words in _split_lines(text) if words[0] in ("forward", "grpc") and words[1:])
-    return DOMAIN in map(normalize_zone, forwarded)
+    return domain in map(normalize_zone, forwarded)
 
 
 def normalize_zone(zone: str) -> str:

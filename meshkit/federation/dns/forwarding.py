@@ -90,12 +90,16 @@ def create_commands(context: Context, dc: Datacenter, found: Configuration, *, e
         return ""
     fields = {
         "context": shlex.quote(dc.context),
-        "namespace": dc.namespace,
+        "namespace": found.zone.namespace or dc.namespace,
+        "zone": found.zone.domain,
+        "zone_name": found.zone.domain.replace(".", "-"),
+        "service": found.zone.service,
+        "port": str(found.zone.port),
         "cluster": shlex.quote(cluster_name(dc.context) or "CLUSTER"),
         "region": shlex.quote(regions.detect_region(context, dc) or "REGION"),
         "address": found.address or PLACEHOLDER,
         "values": shlex.quote(json.dumps({"corefile": found.enabled if enabled else found.disabled})),
-        "block": zone.create_block(found.address or PLACEHOLDER),
+        "block": zone.create_block(found.address or PLACEHOLDER, zone=found.zone),
     }
     for name, text in fields.items():
         commands = commands.replace(f"{{{name}}}", text)

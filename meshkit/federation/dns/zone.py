@@ -1,4 +1,4 @@
-"""Add meshkit's entry for the zone ``consul`` to the configuration of a DNS server, or remove it.
+"""Add meshkit's entry for a zone to the configuration of a DNS server, or remove it.
 
 meshkit's entry is marked and comes first. All other content stays the same, so removing the entry restores the original
 configuration.
@@ -9,17 +9,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import Any
 
-from meshkit.consul.names import DOMAIN
+from meshkit.consul.names import DNS_PORT, DNS_SERVICE, DOMAIN
 from meshkit.errors import MeshkitError
 from meshkit.federation.dns.corefile import find_root_port, normalize_zone
 from meshkit.federation.dns.corefile import has_zone as has_corefile_zone
-
-BEGIN = "# BEGIN meshkit"
-END = "# END meshkit"
-SERVER = "meshkit"
-"""The name of meshkit's entry in the server list of OpenShift's DNS operator."""
 
 BYTE_ORDER_MARK = "\ufeff"
 """The byte order mark, which CoreDNS accepts only at the start of a file."""
@@ -27,61 +23,104 @@ BYTE_ORDER_MARK = "\ufeff"
 _OVER_TCP = " {\n        force_tcp\n    }"
 """The options of the plugin forward. Firewalls between nodes, as in terraform-aws-eks, allow UDP only on port 53."""
 
-_BLOCK = re.compile(rf"{BEGIN}\b.*?{END}\b[^\n]*\n?", re.DOTALL)
-_STUB_ENTRY = rf'"{DOMAIN}" : \["([^"]+)"\]'
-_STUB_DOMAIN = re.compile(rf"\A{{{_STUB_ENTRY}}}\Z|{_STUB_ENTRY},? ")
-"""Matches the form of meshkit's entry in JSON. A user's entry can have the same form."""
+
+@dataclass(frozen=True)
+class Zone:
+    """A zone that meshkit forwards to ``service``, in Consul's namespace by default. ``port`` is that of its pods.
+
+    ``owner`` marks the entry. Released versions would remove any entry whose owner begins with the word meshkit.
+    """
+
+    domain: str
+    owner: str
+    service: str
+    port: int
+    remover: str
+    """The command that removes the entry."""
+    namespace: str = ""
+    cache_s: int = 5
+
+    @property
+    def marks(self) -> tuple[str, str]:
+        """Return the comments around the entry in a Corefile."""
+        return f"# BEGIN {self.owner}", f"# END {self.owner}"
+
+    @property
+    def block(self) -> re.Pattern[str]:
+        """Return the pattern of the entry in a Corefile."""
+        begin, end = self.marks
+        return re.compile(rf"{begin}\b.*?{end}\b[^\n]*\n?", re.DOTALL)
+
+    @property
+    def stub_domain(self) -> re.Pattern[str]:
+        """Return the pattern of the entry in JSON. A user's entry can have the same form."""
+        entry = rf'"{re.escape(self.domain)}" : \["([^"]+)"\]'
+        return re.compile(rf"\A{{{entry}}}\Z|{entry},? ")
 
 
-def create_block(address: str, corefile: str = "") -> str:
+CONSUL = Zone(DOMAIN, owner="meshkit", service=DNS_SERVICE, port=DNS_PORT, remover="meshkit dns disable")
+"""Its entry precedes those of meshkit's other zones."""
+
+
+def create_block(address: str, corefile: str = "", zone: Zone = CONSUL) -> str:
     """Return a server block that forwards the zone. It uses the port of the Corefile's root zone."""
     port = find_root_port(corefile)
+    begin, end = zone.marks
     return (
-        f"{BEGIN}: meshkit dns disable removes this block\n"
-        f"{DOMAIN}{':' if port else ''}{port} {{\n    errors\n    cache 5\n    forward . {address}{_OVER_TCP}\n}}\n"
-        f"{END}\n"
+        f"{begin}: {zone.remover} removes this block\n"
+        f"{zone.domain}{':' if port else ''}{port} {{\n"
+        f"    errors\n    cache {zone.cache_s}\n    forward . {address}{_OVER_TCP}\n}}\n"
+        f"{end}\n"
     )
 
 
 def use_udp(setting: Any) -> Any:
-    """Return a setting in which meshkit's server block forwards over UDP, as earlier versions of meshkit wrote it."""
-    return _BLOCK.sub(lambda block: block[0].replace(_OVER_TCP, ""), setting) if isinstance(setting, str) else setting
+    """Return a setting in which Consul's server block forwards over UDP, as earlier versions of meshkit wrote it."""
+    if not isinstance(setting, str):
+        return setting
+    return CONSUL.block.sub(lambda block: block[0].replace(_OVER_TCP, ""), setting)
 
 
-def edit_corefile(text: str | None, address: str, corefile: str) -> str | None:
+def edit_corefile(text: str | None, address: str, corefile: str, zone: Zone = CONSUL) -> str | None:
     """Return a Corefile, or a file that it imports, with meshkit's entry. Without an address, remove the entry."""
-    rest = _BLOCK.sub("", text or "")
-    if BEGIN in rest or END in rest:
-        raise MeshkitError(f'found only one of the comments "{BEGIN}" and "{END}" in the Corefile')
-    mark = BYTE_ORDER_MARK if rest.startswith(BYTE_ORDER_MARK) else ""
-    block = create_block(address, corefile) if address else ""
-    return mark + block + rest.removeprefix(mark) or None
+    rest = zone.block.sub("", text or "")
+    begin, end = zone.marks
+    if begin in rest or end in rest:
+        raise MeshkitError(f'found only one of the comments "{begin}" and "{end}" in the Corefile')
+    start = len(BYTE_ORDER_MARK) if rest.startswith(BYTE_ORDER_MARK) else 0
+    if first := CONSUL.block.match(rest, start):
+        start = first.end()
+    block = create_block(address, corefile, zone) if address else ""
+    return rest[:start] + block + rest[start:] or None
 
 
-def edit_stub_domains(text: str | None, address: str, _: str) -> str | None:
+def edit_stub_domains(text: str | None, address: str, _: str, zone: Zone = CONSUL) -> str | None:
     """Return the JSON object from kube-dns's ConfigMap with meshkit's entry. Without an address, remove the entry."""
-    rest = _STUB_DOMAIN.sub("", text or "")
+    if zone != CONSUL and (first := find_stub_address(text)) and edit_stub_domains(text, first, "") == text:
+        others = edit_stub_domains(edit_stub_domains(text, "", ""), address, "", zone)
+        return edit_stub_domains(others, first, "")
+    rest = zone.stub_domain.sub("", text or "")
     if not address:
         return rest or None
-    entry = f'"{DOMAIN}" : ["{address}"]'
+    entry = f'"{zone.domain}" : ["{address}"]'
     comma = "," if _parse_stub_domains(rest) else ""
     return rest.replace("{", f"{{{entry}{comma} ", 1) if rest else f"{{{entry}}}"
 
 
-def edit_servers(servers: list[Any] | None, address: str, _: str) -> list[Any] | None:
+def edit_servers(servers: list[Any] | None, address: str, _: str, zone: Zone = CONSUL) -> list[Any] | None:
     """Return the servers of OpenShift's DNS operator with meshkit's entry. Without an address, remove the entry.
 
     The operator adds defaults to each entry, so compare only the address.
     """
-    ours = [server for server in servers or () if server["name"] == SERVER]
+    ours = [server for server in servers or () if server["name"] == zone.owner]
     if address and [server["forwardPlugin"]["upstreams"] for server in ours] == [[address]]:
         return servers
-    rest = [server for server in servers or () if server["name"] != SERVER]
-    entry = {"name": SERVER, "zones": [DOMAIN], "forwardPlugin": {"upstreams": [address]}}
+    rest = [server for server in servers or () if server["name"] != zone.owner]
+    entry = {"name": zone.owner, "zones": [zone.domain], "forwardPlugin": {"upstreams": [address]}}
     return [*rest, entry] if address else rest or None
 
 
-EDITORS: Mapping[str, Callable[[Any, str, str], Any]] = {
+EDITORS: Mapping[str, Callable[[Any, str, str, Zone], Any]] = {
     "corefile": edit_corefile,
     "stub-domains": edit_stub_domains,
     "servers": edit_servers,
@@ -89,19 +128,19 @@ EDITORS: Mapping[str, Callable[[Any, str, str], Any]] = {
 """The functions that edit a DNS server's configuration, by the ``format`` in ``platforms.yaml``."""
 
 
-def has_zone(setting: Any) -> bool:
+def has_zone(setting: Any, zone: Zone = CONSUL) -> bool:
     """Return whether a Corefile, stub domains or a list of servers forward the zone."""
     if isinstance(setting, list):
-        return any(DOMAIN in map(normalize_zone, server.get("zones") or ()) for server in setting)
+        return any(zone.domain in map(normalize_zone, server.get("zones") or ()) for server in setting)
     try:
-        return DOMAIN in map(normalize_zone, _parse_stub_domains(setting))
+        return zone.domain in map(normalize_zone, _parse_stub_domains(setting))
     except MeshkitError:
-        return has_corefile_zone(setting)
+        return has_corefile_zone(setting, zone.domain)
 
 
-def find_stub_address(text: str | None) -> str:
+def find_stub_address(text: str | None, zone: Zone = CONSUL) -> str:
     """Return the address in a stub domain that has the form of meshkit's entry, or an empty string."""
-    found = _STUB_DOMAIN.search(text or "")
+    found = zone.stub_domain.search(text or "")
     return found[1] or found[2] if found else ""
 
 

@@ -52,7 +52,7 @@ class Handover:
         self._task = task
         self._datacenter = datacenter
         self._old = old
-        self._drain_s = EXPOSED_DRAIN_S if context.federation.exposures else DRAIN_S
+        self._drain_s = EXPOSED_DRAIN_S if context.federation.all_exposures else DRAIN_S
         others = (dc for dc in context.federation.datacenters if dc.name != datacenter.name)
         self._sources = deque(sorted(others, key=lambda dc: not dc.primary))
         self._counts: dict[str, int] = {}

@@ -14,11 +14,12 @@ from meshkit.consul import gateway
 from meshkit.consul.names import CONSUL_RELEASE, GATEWAY_SERVICE
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.federation import datacenter_values, manifests, node_loss
+from meshkit.federation import datacenter_values, node_loss
 from meshkit.federation.charts.choice import get_chart
 from meshkit.federation.context import Context
 from meshkit.federation.install import charts
 from meshkit.keeper import program as keeper_program
+from meshkit.kubernetes import find_difference
 from meshkit.model.changes import Change
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import probe_agent
@@ -172,7 +173,7 @@ def _find_differences(kube: Kube, namespace: str, wanted: Sequence[Manifest]) ->
 
 def find_changed_field(wanted: Manifest, found: Manifest) -> str:
     """Return the path at which a ConfigMap or a workload differs from the rendered one, or an empty string."""
-    return manifests.find_difference(_select_fields(wanted), _select_fields(found))
+    return find_difference(_select_fields(wanted), _select_fields(found))
 
 
 def _select_fields(manifest: Manifest) -> Manifest:

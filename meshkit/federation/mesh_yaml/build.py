@@ -41,6 +41,7 @@ SETTINGS = {
     "gateway_annotations": "gatewayAnnotations",
     "gateway_address": "gatewayAddress",
     "api_server": "k8sAuthMethodHost",
+    "export_namespaces": "exportNamespaces",
     "values": "values",
     "probe": "probe",
 }
@@ -253,6 +254,8 @@ def _create_federation(form: FederationSchema, chart: ChartDescription) -> Feder
         chart_repo=form.chartRepo,
         image_registry=form.imageRegistry,
         dns=form.dns,
+        service_exports=form.serviceExports if "serviceExports" in form.model_fields_set else None,
+        export_zone=form.exportZone,
         expose=tuple(entry.create_request() for entry in form.expose),
         proxy_entries={place: _format_settings(settings) for place, settings in form.proxies.items()},
         failover={service: () if to == "nearest" else tuple(to) for service, to in form.failover.items()},

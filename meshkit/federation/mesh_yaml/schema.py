@@ -44,6 +44,9 @@ Namespace = Annotated[
         "ends",
     ),
 ]
+NamespacePattern = Annotated[
+    str, Field(pattern=r"^[-a-z0-9*]{1,63}$", description="a namespace, in which * stands for any text")
+]
 Servers = Annotated[int, AfterValidator(_check_server_count), Field(description="1, 3 or 5")]
 Gateways = Annotated[int, Field(ge=1, le=MAX_GATEWAYS, description=f"a whole number from 1 to {MAX_GATEWAYS}")]
 Registry = Annotated[
@@ -88,6 +91,9 @@ class SharedSchema(SchemaModel):
     gatewayInternal: Internal = False
     gatewaySourceRanges: SourceRanges = Field(default_factory=list)
     gatewayAnnotations: Annotations = Field(default_factory=dict)
+    exportNamespaces: list[NamespacePattern] = Field(
+        default_factory=list, min_length=1, description="a list of namespaces or patterns, such as [shop, team-*]"
+    )
     metrics: Annotated[bool, Field(description="true or false")] = False
 
 
@@ -152,6 +158,10 @@ class FederationSchema(SharedSchema):
     chartRepo: str = Field("", description="the URL of a chart repository")
     imageRegistry: Registry = ""
     dns: Annotated[bool, Field(description="true or false")] = False
+    serviceExports: Annotated[bool, Field(description="true or false")] = False
+    exportZone: Literal["", "clusterset.local", "meshkit.local", "none"] = Field(
+        "", description="clusterset.local, meshkit.local or none"
+    )
     failover: Failover = Field(default_factory=dict)
     expose: list[ExposeSchema] = Field(default_factory=list, description="a list of Services to expose")
     proxies: Proxies = Field(default_factory=dict)

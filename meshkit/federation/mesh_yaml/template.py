@@ -41,6 +41,10 @@ namespace: {namespace}
 # Resolve names under .consul, such as web.service.{primary}.consul, in all pods.
 # dns: true
 
+# Let teams share their Services with ServiceExport objects, by default in all namespaces except those of the system.
+# serviceExports: true
+# exportNamespaces: [shop, team-*]
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {{backend: nearest}}
 
@@ -62,7 +66,7 @@ gatewayPort: {port}
 # metrics: true
 
 # Datacenters by name (lowercase letters, digits, dashes), each with its kubeconfig context.
-# namespace, servers, metrics and all keys that begin with "gateway" can also be set for a single datacenter.
+# One datacenter can also set namespace, servers, metrics, exportNamespaces and all keys that begin with "gateway".
 datacenters:
 """
 
@@ -100,6 +104,8 @@ def dump(federation: Federation) -> str:
         "chartVersion": "" if federation.chart_path else federation.chart_version,
         "chartRepo": federation.chart_repo,
         "imageRegistry": federation.image_registry,
+        "serviceExports": federation.service_exports,
+        "exportZone": federation.export_zone,
         "datacenters": {dc.name: {"context": dc.context, **_get_settings(dc)} for dc in federation.datacenters},
         "expose": [entry for each in federation.exposures if not each.release for entry in _get_entries(each)],
         "proxies": {str(each.place): proxy_settings.describe(each) for each in federation.proxies},

@@ -70,11 +70,14 @@ class FederationIdentity:
     def dump(self) -> bytes:
         """Return the identity as JSON. Omit the keys of unused features, so that older releases can still read it."""
         data = asdict(self.federation)
-        del data["expose"], data["proxy_entries"]
+        del data["expose"], data["proxy_entries"], data["exports"]
+        for entry in data["datacenters"]:
+            if not entry["export_namespaces"]:
+                del entry["export_namespaces"]
         names = {dc.name for dc in self.federation.datacenters}
         data["proxies"] = [each.to_json() for each in self.federation.proxies if each.datacenter in names]
         data["exposures"] = [each.to_json() for each in self.federation.exposures]
-        for key in ("exposures", "proxies"):
+        for key in ("exposures", "proxies", "service_exports", "export_zone"):
             if not data[key]:
                 del data[key]
         return json.dumps({"id": self.id, "generation": self.generation, **data}, indent=2).encode()

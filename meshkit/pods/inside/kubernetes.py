@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from http import HTTPStatus
 from pathlib import Path
@@ -20,6 +20,9 @@ from meshkit.pods.inside.errors import ProgramError, StatusError
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 TIMEOUT_S = 5.0
 WATCH_S = 60
+PAGE_SIZE = 100
+MERGE = "application/merge-patch+json"
+APPLY = "application/apply-patch+yaml"
 ONLY_METADATA = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
 
 Object = dict[str, Any]
@@ -32,13 +35,15 @@ class ApiClient:
         self._server = server
         self._account = Path(account)
 
-    def request(self, method: str, path: str, item: Object | None = None, *, accept: str = "") -> Object:
+    def request(
+        self, method: str, path: str, item: Object | None = None, *, accept: str = "", patch: str = MERGE
+    ) -> Object:
         """Return the response's object. Raise StatusError if the API server refuses, or ProgramError."""
         headers, trust = self._read_credentials()
         if accept:
             headers["Accept"] = accept
         if method == "PATCH":
-            headers["Content-Type"] = "application/merge-patch+json"
+            headers["Content-Type"] = patch
         body = json.dumps(item).encode() if item else None
         url = self._server + path
         response = client.request(url, method, body=body, headers=headers, trust=trust, timeout_s=TIMEOUT_S)
@@ -50,6 +55,10 @@ class ApiClient:
             message = ""
         name = path.partition("?")[0].rpartition("/")[2]
         raise StatusError(f"{method} {name}: HTTP {response.status} {message}", response.status)
+
+    def apply(self, path: str, item: Object, manager: str) -> Object:
+        """Create or update an object with a server-side apply. Raise like ``request``."""
+        return self.request("PATCH", f"{path}?fieldManager={manager}&force=true", item, patch=APPLY)
 
     def get_object(self, api: str, resource: str, name: str) -> Object:
         """Return an object of the pod's namespace. Raise like ``request``."""
@@ -80,14 +89,11 @@ class ApiClient:
         """
         headers, trust = self._read_credentials()
         path = self._create_path(api, resource, **selectors)
-        where = urlsplit(self._server)
-        with closing(client.Connection(where.hostname or "", where.port or 443, TIMEOUT_S, trust)) as connection:
+        with self._connect(trust) as connection:
             listed = json.load(connection.get(path, headers))
             objects = {each["metadata"]["name"]: each for each in listed["items"]}
             yield list(objects.values())
-            connection.sock.settimeout(WATCH_S + TIMEOUT_S)
-            path += f"&watch=1&timeoutSeconds={WATCH_S}&resourceVersion={listed['metadata']['resourceVersion']}"
-            for event in map(json.loads, connection.get(path, headers)):
+            for event in _read_events(connection, path, headers, listed["metadata"]["resourceVersion"]):
                 if event["type"] == "ERROR":  # the version is too old
                     return
                 name = event["object"]["metadata"]["name"]
@@ -95,6 +101,42 @@ class ApiClient:
                 if event["type"] == "DELETED":
                     del objects[name]
                 yield list(objects.values())
+
+    def follow(self, path: str, trim: Callable[[Object], Object], **selectors: str) -> Iterator[list[Object]]:
+        """Yield the trimmed objects of a large collection at once, and whenever one of them changes.
+
+        Unlike ``watch``, list in pages, and continue until the API server asks for a new list. Raise like ``watch``.
+        """
+        path = f"{path}?{urlencode(selectors)}"
+        objects: dict[str, Object] = {}
+        version = ""
+        for page in self._list_pages(path):
+            objects |= {each["metadata"]["uid"]: trim(each) for each in page["items"]}
+            version = page["metadata"]["resourceVersion"]
+        yield list(objects.values())
+        while True:
+            headers, trust = self._read_credentials()
+            with self._connect(trust) as connection:
+                for event in _read_events(connection, f"{path}&allowWatchBookmarks=true", headers, version):
+                    if event["type"] == "ERROR":
+                        return
+                    version = event["object"]["metadata"]["resourceVersion"]
+                    if _store_event(objects, event, trim):
+                        yield list(objects.values())
+
+    def _list_pages(self, path: str) -> Iterator[Object]:
+        token = ""
+        while True:
+            page = self.request("GET", f"{path}&{urlencode({'limit': PAGE_SIZE, 'continue': token})}")
+            yield page
+            if not (token := page["metadata"].get("continue")):
+                return
+
+    def _connect(self, trust: client.ServerVerification) -> closing[client.Connection]:
+        where = urlsplit(self._server)
+        connection = client.Connection(where.hostname or "", where.port or 443, TIMEOUT_S, trust)
+        connection.connect()
+        return closing(connection)
 
     def _create_path(self, api: str, resource: str, **query: str) -> str:
         return f"/{api}/namespaces/{(self._account / 'namespace').read_text()}/{resource}?{urlencode(query)}"
@@ -108,6 +150,24 @@ class ApiClient:
             raise ProgramError(f"can't read the service account: {error}") from error
         headers = {"Accept": "application/json", "Content-Type": "application/json", "Authorization": f"Bearer {token}"}
         return headers, trust
+
+
+def _read_events(connection: client.Connection, path: str, headers: dict[str, str], version: str) -> Iterator[Object]:
+    connection.sock.settimeout(WATCH_S + TIMEOUT_S)
+    path += f"&watch=1&timeoutSeconds={WATCH_S}&resourceVersion={version}"
+    return map(json.loads, connection.get(path, headers))
+
+
+def _store_event(objects: dict[str, Object], event: Object, trim: Callable[[Object], Object]) -> bool:
+    """Update the objects by UID, and return whether they have changed."""
+    if event["type"] == "BOOKMARK":
+        return False
+    uid = event["object"]["metadata"]["uid"]
+    if event["type"] == "DELETED":
+        return objects.pop(uid, None) is not None
+    before = objects.get(uid)
+    objects[uid] = trim(event["object"])
+    return objects[uid] != before
 
 
 def find_server() -> str:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from meshkit.expose.pod.names import UNREACHABLE
-from meshkit.expose.proxy_config import get_import_name
 from meshkit.protocols.catalog import TITLES
 from meshkit.trace.cause import Finding
 from meshkit.trace.evidence import describe_errors
@@ -106,7 +105,7 @@ def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:
     took_s = None
     detail = "the proxies reach each other" if responses else "not measured"
     if hop == "lookup":
-        passes = get_import_name(path.exposure) in evidence.source.services
+        passes = path.exposure.import_name in evidence.source.services
         detail = f"Service {path.address} ({path.port.protocol}) in {path.caller}"
     elif hop in ("source sidecar", "destination sidecar"):
         side = evidence.source if hop == "source sidecar" else evidence.destination

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Literal
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.errors import MeshkitError
@@ -31,6 +32,10 @@ REQUEST = "request"
 """The name of the test request among the data sources."""
 
 
+Obstacle = Literal["", "export", "operator", "namespace"]
+"""What keeps a cluster from importing an exported Service, if that is known."""
+
+
 def has_failed(answer: Json) -> bool:
     """Return whether a test request got no response, a proxy's error or a server error."""
     return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
@@ -46,6 +51,7 @@ class ExposedPath:
     caller: Place
     server: Place
     workload: str = ""
+    obstacle: Obstacle = ""
 
     @property
     def key(self) -> str:
@@ -58,6 +64,11 @@ class ExposedPath:
         return f"{self.exposure.dns_name}:{self.port.port}"
 
     @property
+    def home(self) -> Place:
+        """The application's namespace. It differs from ``server`` if the proxies are shared."""
+        return Place(self.server.datacenter, self.exposure.namespace)
+
+    @property
     def host(self) -> str:
         """The host outside Kubernetes, or an empty string."""
         return next(each.host for each in self.exposure.sources if each.datacenter == self.server.datacenter)
@@ -65,7 +76,9 @@ class ExposedPath:
     @property
     def application(self) -> str:
         """The argument of ``kubectl logs`` for the application. A StatefulSet's pods are named like their hosts."""
-        return self.exposure.member or f"service/{self.exposure.service}"
+        name = self.exposure.pod_hostname
+        is_address = name.replace("-", "").isdigit()
+        return name if name and not is_address else f"service/{self.exposure.service}"
 
     @property
     def crosses(self) -> bool:
@@ -78,7 +91,7 @@ class ExposedPath:
         return self.caller in self.exposure.callers
 
     def __str__(self) -> str:
-        return f"{self.origin}{f'/{self.workload}' if self.workload else ''} to {self.server}/{self.address}"
+        return f"{self.origin}{f'/{self.workload}' if self.workload else ''} to {self.home}/{self.address}"
 
 
 @dataclass(frozen=True)
@@ -94,6 +107,7 @@ class Proxies:
     now: datetime | None = None
     deployment: Manifest | None = None
     services: Mapping[str, Manifest] = field(default_factory=dict)
+    """The namespace's Services by name. Shared proxies also have the exported ones by ``NAMESPACE/NAME``."""
     pods: Sequence[Pod] = ()
     pages: Mapping[str, ProxyStatus] = field(default_factory=dict)
     silent: Sequence[str] = ()
@@ -234,7 +248,7 @@ class ExposedEvidence:
     @property
     def service(self) -> Manifest | None:
         """The exposed Service, unless the application is a host outside Kubernetes."""
-        return None if self.path.host else self.destination.services.get(self.path.exposure.service)
+        return None if self.path.host else self.destination.services.get(self.path.exposure.service_key)
 
     @property
     def publishes_unready(self) -> bool:

@@ -6,9 +6,10 @@ import shlex
 from collections.abc import Iterator
 
 from meshkit.errors import UnreachableError
-from meshkit.expose.proxy_config import get_identity
+from meshkit.expose.planning.configs import get_identity
 from meshkit.kubernetes import get_name, kubectl
 from meshkit.model.nodes import describe_lost, merge_lost
+from meshkit.model.shared_exposure import is_controller
 from meshkit.runtime import hints
 from meshkit.trace.cause import AT_DESTINATION, Cause, Detection, Finding, Severity, fill_placeholders
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
@@ -44,6 +45,8 @@ SYMPTOMS = frozenset({REQUESTS_FAILING, "import_unreachable"})
 def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     """Return all findings. Leave out symptoms that another finding explains."""
     own = [_create_finding(evidence, cause, each) for cause in EXPOSURE_CAUSES for each in cause.detect(evidence)]
+    if is_controller(evidence.path.exposure):  # polls fail at each start, and controllers report lasting failures
+        own = [each for each in own if each.code != REQUESTS_FAILING]
     shared = [*_find_in_mesh(evidence), *_find_unreachable(evidence)]
     reasons = [*shared, *(each for each in own if each.code in EXPLAIN_SILENCE)]
     if any(each.severity in ("error", "suspected") for each in reasons):
@@ -66,16 +69,17 @@ def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], de
     side = evidence.destination if hop in AT_DESTINATION or cause.code == "exposure_drained" else evidence.source
     services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
     expose = f"meshkit expose create {services} --as {exposure.hostname}"
+    is_managed = exposure.release or exposure.is_shared  # expose refuses these
     names = {
-        "kubectl": kubectl(side.context, side.place.namespace),
+        "kubectl": kubectl(side.context, exposure.namespace if hop == "service" else side.place.namespace),
         "kubectl_all": kubectl(side.context),
         "kubectl_origin": kubectl(evidence.source.context, path.origin.namespace),
         "expose": expose,
-        "restore": "meshkit federate" if exposure.release else expose,  # expose refuses the exposures of releases
+        "restore": "meshkit federate" if is_managed else expose,
         "heal": f"meshkit deploy --heal -n {exposure.namespace} --context {shlex.quote(side.context)}",
-        "trace": f"meshkit trace {path.origin} {path.server}/{path.address}",
+        "trace": f"meshkit trace {path.origin} {path.home}/{path.address}",
         "caller": str(path.origin),
-        "name": exposure.full_name,
+        "name": exposure.name if exposure.is_shared else exposure.full_name,
         "service": exposure.service,
         "application": next(map(get_name, evidence.application.find_pods(evidence.affected)), path.application),
         "source": get_identity(path.caller),

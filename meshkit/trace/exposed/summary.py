@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from meshkit.exports.reader import Reading
 from meshkit.expose import isolation
 from meshkit.expose.pod.names import READY
 from meshkit.kubernetes import kubectl
@@ -35,6 +36,7 @@ class ExposureSummary:
     """The paths with errors, as the keys of their flows: name, port, calling datacenter and serving datacenter."""
     evidence: Sequence[ExposedEvidence] = field(default=(), repr=False)
     """The paths of a deep examination, for the follow-ups of its issues."""
+    exports: Reading = field(default_factory=Reading, repr=False)
 
 
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
@@ -78,17 +80,17 @@ def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
     outcome = isolation.get_outcome(path.exposure, path.caller, evidence.source.isolation)
     if outcome in (isolation.ISOLATED, isolation.ALLOWED):
         return
-    name = path.exposure.hostname
-    command = f"meshkit expose verify {path.exposure.full_name}"
+    opening = isolation.describe_opening(path.exposure, str(path.caller))
+    command = "meshkit federate" if path.exposure.is_shared else f"meshkit expose verify {path.exposure.full_name}"
     if outcome == isolation.OPEN:
-        text = f"pods outside {path.caller} can call {name} too"
+        text = f"{opening} too"
         policies = f"{kubectl(evidence.source.context, path.caller.namespace)} get networkpolicies"
         fix = (
             "turn on the cluster's enforcement of NetworkPolicies, or narrow the policies that admit all pods "
             f"({policies}). Then test again: {command}"
         )
     else:
-        text = f"no test has shown whether pods outside {path.caller} can call {name}"
+        text = f"no test has shown whether {opening}"
         fix = f"run the test: {command}"
     fact = f"check failed: {ISOLATED}"
     yield Issue(

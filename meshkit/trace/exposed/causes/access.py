@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshkit.errors import ForbiddenError
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod.names import NO_KEYS
-from meshkit.expose.proxy_config import get_identity
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.exposed.evidence import ExposedEvidence
 from meshkit.trace.mesh import catalog

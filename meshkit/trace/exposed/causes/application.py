@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from meshkit.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED
+from meshkit.model.shared_exposure import is_controller
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.evidence import SERVER_ERROR
 from meshkit.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
@@ -43,6 +44,8 @@ def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detectio
     if found:
         text = f"the proxies in {path.server} can't connect to {', '.join(found)}"
         fix = _get_host_fix(next(iter(failures.values()), "")) if path.host else ""
+        if path.exposure.is_shared and not is_refused:
+            fix = f"let NetworkPolicies admit namespace {path.server.namespace}: {{kubectl}} describe networkpolicies"
         yield Detection(text + evidence.describe_affected(failures, evidence.connections), fix=fix)
 
 
@@ -99,8 +102,13 @@ def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
         yield from _detect_unready_member(evidence, side.members[exposure.name])
     elif NO_PODS not in evidence.states:
         return
-    elif side.error:
-        yield Detection(f"Service {name} in {side.place} has no ready pods")
+    elif is_controller(exposure):
+        text = f"the controller in {side.place.datacenter} is not ready, so its cluster follows no changes of exports"
+        yield Detection(text, fix=f"read its log ({{kubectl}} logs deployment/{name}), or restore it: {{restore}}")
+    elif exposure.is_shared and exposure.member:
+        yield Detection(f"member {exposure.pod_hostname} of Service {name} in {evidence.path.home} is not ready")
+    elif side.error or exposure.is_shared:  # an export follows the other changes of its Service
+        yield Detection(f"Service {name} in {evidence.path.home} has no ready pods")
     elif name not in side.services:
         fix = "apply the Service's manifest or chart again. List the remaining Services with: {kubectl} get services"
         yield Detection(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)
@@ -185,7 +193,12 @@ def _detect_protocol(evidence: ExposedEvidence) -> Detections:
         else:
             other = "http"
         text = f"the response of {_describe_application(evidence)} on port {port.port} is not valid {port.protocol}"
-        yield Detection(text, names={"port": str(port.port), "protocol": other})
+        fix = (
+            "correct the port's appProtocol: {kubectl} edit service {service}"
+            if evidence.path.exposure.is_shared
+            else ""
+        )
+        yield Detection(text, fix=fix, names={"port": str(port.port), "protocol": other})
 
 
 @CAUSES.add(

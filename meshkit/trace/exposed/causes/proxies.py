@@ -190,7 +190,8 @@ def _detect_expired(evidence: ExposedEvidence) -> Detections:
 def _detect_outdated(evidence: ExposedEvidence) -> Detections:
     for side, hop in evidence.sides:
         old = [page for page in side.serving.values() if page["config"] != side.config["digest"]]
-        if any(evidence.path.key not in page["imports" if hop == "source sidecar" else "exports"] for page in old):
+        doubted = side.serving.values() if evidence.path.exposure.is_shared else old  # a controller may be behind
+        if any(evidence.path.key not in page["imports" if hop == "source sidecar" else "exports"] for page in doubted):
             text = f"the proxies in {side.place} have no route for {evidence.path.address}"
             yield Detection(text, hop=hop, severity="error")
         elif old:

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from meshkit.exports.controller.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
 from meshkit.expose import members
+from meshkit.expose.planning.configs import get_identity
+from meshkit.expose.planning.objects import is_own
+from meshkit.expose.planning.services import is_headless
 from meshkit.expose.pod.names import DRAINED, MESH_PORT, NOT_ADMITTED, PROXY
-from meshkit.expose.proxy_config import get_identity, get_import_name
-from meshkit.expose.proxy_objects import POD_LABELS, is_own
-from meshkit.kubernetes import get_value
+from meshkit.expose.proxy_objects import POD_LABELS
+from meshkit.kubernetes import get_value, kubectl
 from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
 
 HEAL = "restore the objects of the Service's release: {heal}"
+REPAIR_ZONE = "restore the DNS server for exported Services, and the forwarding of its zone: meshkit federate"
 
 CAUSES = Causes[ExposedEvidence]("lookup")
 
@@ -24,10 +28,34 @@ CAUSES = Causes[ExposedEvidence]("lookup")
 )
 def _detect_unlisted(evidence: ExposedEvidence) -> Detections:
     path = evidence.path
-    if not path.is_exposed:
+    if not path.is_exposed and path.exposure.is_shared:
+        yield _explain_unlisted_export(evidence)
+    elif not path.is_exposed:
         text = f"{path.exposure.hostname} is exposed only to {', '.join(map(str, path.exposure.callers))}"
         fix = "expose the Service under a name that is free in this namespace: {expose}-mesh --to {caller}"
         yield Detection(text, fix=fix if path.exposure.hostname in evidence.source.services else "")
+
+
+def _explain_unlisted_export(evidence: ExposedEvidence) -> Detection:
+    exposure = evidence.path.exposure
+    origin = evidence.path.origin
+    command = kubectl(evidence.destination.context, exposure.namespace)
+    if origin.namespace not in exposure.allowed:
+        names = ",".join((*exposure.allowed[1:], origin.namespace))
+        fix = f"{command} annotate --overwrite serviceexport {exposure.service} {ALLOWED_ANNOTATION}={names}"
+        text = f"ServiceExport {exposure.full_name} admits only namespace {' and '.join(exposure.allowed)}"
+        return Detection(text, fix=f"admit namespace {origin.namespace} too: {fix}")
+    text = f"{origin.datacenter} doesn't import {exposure.full_name}"
+    if evidence.path.obstacle == "export":
+        fix = f"add {origin.datacenter} to the annotation: {command} edit serviceexport {exposure.service}"
+        return Detection(f"{text}, because of the annotation {CLUSTERS_ANNOTATION}", fix=fix)
+    if evidence.path.obstacle == "operator":
+        fix = f"add {exposure.namespace} to exportNamespaces in mesh.yaml, then run: meshkit federate -f mesh.yaml"
+        return Detection(f"{text}, because the operator hasn't selected its namespace there", fix=fix)
+    if evidence.path.obstacle == "namespace":
+        fix = f"create the namespace: {{kubectl_all}} create namespace {exposure.namespace}"
+        return Detection(f"{text}, because it has no namespace {exposure.namespace}", fix=fix)
+    return Detection(f"{text} yet", fix="check the controllers: meshkit check")
 
 
 @CAUSES.add(
@@ -40,7 +68,7 @@ def _detect_unlisted(evidence: ExposedEvidence) -> Detections:
 def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
     """Yield the reason why the imported Service doesn't lead to the proxies."""
     path = evidence.path
-    name = get_import_name(path.exposure)
+    name = path.exposure.import_name
     if not path.is_exposed or evidence.source.error or not path.exposure.split():
         return
     found = evidence.source.services.get(name)
@@ -57,7 +85,7 @@ def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
     elif found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
         fix = f"re-create the Service: {{kubectl}} delete service {name} && {{restore}}"
         yield Detection(f"the selector or a port of Service {name} in {path.caller} was changed", fix=fix)
-    elif path.exposure.member:
+    elif path.exposure.member and not path.exposure.is_shared:
         yield from _detect_wrong_record(evidence, found["spec"]["clusterIP"])
 
 
@@ -87,8 +115,10 @@ def _detect_wrong_record(evidence: ExposedEvidence, address: str) -> Detections:
 )
 def _detect_outdated_members(evidence: ExposedEvidence) -> Detections:
     exposure = evidence.path.exposure
+    if exposure.is_shared:
+        return
     service = evidence.destination.services.get(exposure.service)
-    if service and not evidence.path.host and members.is_headless(service) != exposure.headless:
+    if service and not evidence.path.host and is_headless(service) != exposure.headless:
         text = f"Service {exposure.service} in {evidence.path.server} {members.describe_change(exposure)}"
         yield Detection(
             text, fix="restore the Service, or delete the exposure and create it again: meshkit expose delete {name}"
@@ -113,7 +143,7 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
     path = evidence.path
     exposure = path.exposure
     service = evidence.destination.services.get(exposure.service)
-    if not service or path.host or exposure.headless or exposure.release:
+    if not service or path.host or exposure.headless or exposure.release or exposure.is_shared:
         return
     numbers = {each.get("name", ""): each["port"] for each in service["spec"].get("ports", ())}
     if numbers.get(path.port.name, path.port.port) != path.port.port:
@@ -142,7 +172,8 @@ def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
         fix = "check the network between the nodes, or restore the proxies' NetworkPolicy: {restore}"
         yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {failure}", fix=fix)
     elif (result := evidence.entrance or failure) != CONNECTED:
-        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {result}")
+        fix = REPAIR_ZONE if path.exposure.is_shared and "name" in result.lower() else ""
+        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {result}", fix=fix)
 
 
 @CAUSES.add(
@@ -188,7 +219,7 @@ def _detect_elsewhere(evidence: ExposedEvidence) -> Detections:
     if not others or not evidence.answer:
         return
     text = f"requests from {path.caller} go to {' and '.join(evidence.receivers)}"
-    names = {"other": f"{others[0]}/{path.server.namespace}/{path.address}"}
+    names = {"other": f"{others[0]}/{path.home.namespace}/{path.address}"}
     if evidence.is_elsewhere and not evidence.succeeded:
         reason = evidence.error or f"HTTP status {evidence.answer['status']}"
         yield Detection(f"{text}, and the request failed: {reason}", names=names, severity="suspected")

@@ -14,14 +14,19 @@ from meshkit.trace.follow_ups.pods import list_pods
 def read_application(context: Context, evidence: ExposedEvidence) -> Application:
     """Return the pods that the exposed Service selects, or the pod of one member."""
     path = evidence.path
-    member = path.exposure.member
+    member = path.exposure.pod_hostname
     labels = get_value(evidence.service, "spec.selector") or {}
     selector = ",".join(f"{key}={value}" for key, value in labels.items())
-    pods = list_pods(context.kube[path.server.datacenter], path.server.namespace, selector) if selector else []
+    pods = list_pods(context.kube[path.server.datacenter], path.home.namespace, selector) if selector else []
     return Application(
-        pods=[pod for pod in pods if not member or pod["spec"].get("hostname") == member],
+        pods=[pod for pod in pods if not member or member in _list_names(pod)],
         addresses=namespaces.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
     )
+
+
+def _list_names(pod: Manifest) -> tuple[str, str]:
+    """Return the names that a pod can have in a headless Service."""
+    return pod["spec"].get("hostname", ""), (get_value(pod, "status.podIP") or "").replace(".", "-")
 
 
 def read_gateway_pods(context: Context, datacenter: str) -> list[Manifest]:

@@ -10,9 +10,11 @@ from typing import Any
 
 from meshkit.consul.names import probe_service
 from meshkit.errors import MeshkitError, UsageError
+from meshkit.exports import reader
+from meshkit.expose.planning.configs import get_identity
 from meshkit.expose.pod.names import READY, UNREACHABLE
 from meshkit.expose.pod.view import Json
-from meshkit.expose.proxy_config import find_places, get_identity
+from meshkit.expose.proxy_config import find_places
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Exposure
@@ -56,11 +58,13 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request
 
 def examine_exposures(context: Context, *, deep: bool = False) -> summary.ExposureSummary:
     """Return the issues of all exposures. Send no requests. With ``deep``, open connections to the applications."""
+    exports = reader.read(context)
+    context = exports.add_to(context)
     found = read_paths(context)
     if deep:
         found = _connect_to_applications(context, found)
-    examined = replace(summary.summarize(found), evidence=found if deep else ())
-    used = {place.datacenter for place in find_places(context.federation.exposures)}
+    examined = replace(summary.summarize(found), evidence=found if deep else (), exports=exports)
+    used = {place.datacenter for place in find_places(context.federation.all_exposures)}
     missing = used - {dc.name for dc in context.clusters}
     why = "this command doesn't read that datacenter"
     return replace(
@@ -73,7 +77,7 @@ def read_paths(context: Context) -> Paths:
     known = {dc.name for dc in context.clusters}  # some commands leave out datacenters without a context
     paths = [
         path
-        for exposure in context.federation.exposures
+        for exposure in context.federation.all_exposures
         for path in _list_paths(exposure)
         if {path.caller.datacenter, path.server.datacenter} <= known
     ]
@@ -84,12 +88,21 @@ def _list_paths(exposure: Exposure) -> Iterator[ExposedPath]:
     parts = exposure.split() or [exposure]  # a headless Service without members may have some by now
     for part in parts:
         for port, caller, server in product(part.ports, part.callers, part.servers):
-            yield ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
+            yield ExposedPath(exposure=part, port=port, origin=part.get_origin(caller), caller=caller, server=server)
 
 
 def _read(context: Context, paths: Sequence[ExposedPath]) -> Paths:
     sides = namespaces.read_places(context, (place for each in paths for place in (each.caller, each.server)))
-    return [ExposedEvidence(each, sides[each.caller], sides[each.server]) for each in paths]
+    listeners = {
+        (place, each["key"]): each["listen"] for place, side in sides.items() for each in side.config["imports"]
+    }
+
+    def locate(path: ExposedPath) -> ExposedPath:
+        """Return a path with the port of the caller's proxies, which each controller chooses for itself."""
+        port = replace(path.port, proxy_port=listeners.get((path.caller, path.key), path.port.proxy_port))
+        return replace(path, port=port)
+
+    return [ExposedEvidence(locate(each), sides[each.caller], sides[each.server]) for each in paths]
 
 
 def _check_workload(context: Context, found: Paths) -> Paths:
@@ -104,7 +117,8 @@ def _check_workload(context: Context, found: Paths) -> Paths:
         raise
     except MeshkitError as error:
         return [_add_error(each, f"NetworkPolicies of {workload}", error) for each in found]
-    return [replace(each, blocking=egress.find_blocking(policies, labels, each.path.port.proxy_port)) for each in found]
+    find = partial(egress.find_blocking, policies, labels, is_local=origin == found[0].path.caller)
+    return [replace(each, blocking=find(each.path.port.proxy_port)) for each in found]
 
 
 def _send_requests(context: Context, found: Paths, request: Request) -> Paths:

@@ -7,12 +7,14 @@ from contextlib import suppress
 
 from meshkit.backends.base.kube import Kube, Ref
 from meshkit.errors import MeshkitError
+from meshkit.expose.planning.objects import is_own
 from meshkit.expose.pod.names import CONFIG_KEY, PROXY
 from meshkit.expose.pod.view import Import
-from meshkit.expose.proxy_config import get_import_name
-from meshkit.expose.proxy_objects import POD_LABELS, is_own
+from meshkit.expose.proxy_objects import POD_LABELS
+from meshkit.fleet.protected_objects import is_managed
 from meshkit.model.exposure import Place, split_all
 from meshkit.model.federation import Federation
+from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.trace.exposed.evidence import ExposedPath
 from meshkit.trace.result import PathService
 
@@ -26,6 +28,15 @@ def is_import(kube: Kube, service: PathService) -> bool:
     if found is None:
         return bool(read_imports(kube, service))
     return service.name != PROXY and (is_own(found) or found["spec"].get("selector") == POD_LABELS)
+
+
+def has_controller(kube: Kube, service: PathService) -> bool:
+    """Return whether meshkit's controller has imported a Service, or would do that. Other products use its zone too."""
+    for ref in (Ref("ServiceImport", service.name, service.namespace), Ref("Service", CONTROLLER, SHARED_NAMESPACE)):
+        with suppress(MeshkitError):
+            if found := kube.get(ref):
+                return is_managed(found["metadata"])
+    return False
 
 
 def read_imports(kube: Kube, service: PathService) -> list[Import]:
@@ -43,7 +54,7 @@ def find_paths(federation: Federation, service: PathService) -> list[ExposedPath
     caller = Place(datacenter, service.namespace)
     paths = []
     for part in split_all(federation.exposures):
-        is_named = service.name in (part.hostname, get_import_name(part)) and service.member in ("", part.member)
+        is_named = service.name in (part.hostname, part.import_name) and service.member in ("", part.member)
         if is_named and caller in part.callers:
             paths += [
                 ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)

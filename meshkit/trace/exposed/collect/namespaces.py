@@ -12,6 +12,7 @@ from typing import Any
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.config_entries import INTENTIONS
 from meshkit.errors import MeshkitError, UsageError
+from meshkit.exports.controller.inventory import get_full_name
 from meshkit.expose import headless, isolation, member_records, proxy_config, proxy_status
 from meshkit.expose.pod.names import PROXY, REFUSAL
 from meshkit.expose.pod.status import ProxyStatus
@@ -22,7 +23,7 @@ from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_all, call_each
 from meshkit.fleet.lazy_values import Once
 from meshkit.fleet.lost_pods import list_lost_nodes
-from meshkit.kubernetes import get_value, kubectl
+from meshkit.kubernetes import Manifest, get_name, get_value, kubectl
 from meshkit.model.exposure import Exposure, Place
 from meshkit.model.nodes import LostNode, merge_lost
 from meshkit.pods.program import Program
@@ -66,7 +67,7 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
     empty = Proxies(place, dc.context, config, primary=context.federation.primary.name)
     calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
     calls["nodes"] = partial(shared.lost_nodes, dc.name)
-    if empty.config["exports"]:
+    if empty.config["exports"] or context.federation.is_shared(place):
         calls["intentions"] = partial(shared.intentions, dc.name)
         calls["catalog entry"] = lambda: catalog.parse_instances(
             context.consul(dc.name).health(empty.config["identity"], dc.name)
@@ -121,10 +122,20 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
         side,
         now=shared.time(side.place.datacenter),
         deployment=kube.get(Ref("Deployment", PROXY, namespace)),
-        services={each["metadata"]["name"]: each for each in kube.list("Service", namespace)},
+        config=proxy_config.read_config(context, side.place),
+        services=_read_services(context, side.place),
         isolation=isolation.read(context, side.place),
         pods=[parse_pod(each) for each in pods if not each["metadata"].get("deletionTimestamp")],
     )
+
+
+def _read_services(context: Context, place: Place) -> dict[str, Manifest]:
+    kube = context.kube[place.datacenter]
+    if not context.federation.is_shared(place):
+        return {get_name(each): each for each in kube.list("Service", place.namespace)}
+    listed = kube.list("Service")
+    own = {get_name(each): each for each in listed if each["metadata"]["namespace"] == place.namespace}
+    return own | {get_full_name(each): each for each in listed}
 
 
 def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
@@ -147,8 +158,9 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
 
 def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
     """Return the first ready addresses of exported ports as ``HOST:PORT``."""
+    namespace = "" if context.federation.is_shared(side.place) else side.place.namespace
     slices = context.kube[side.place.datacenter].list(
-        "endpointslices.v1.discovery.k8s.io", side.place.namespace, selector="kubernetes.io/service-name"
+        "endpointslices.v1.discovery.k8s.io", namespace, selector="kubernetes.io/service-name"
     )
     view = View(config=side.config, slices=slices)
     addresses = {}

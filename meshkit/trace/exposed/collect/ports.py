@@ -12,15 +12,17 @@ from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.exposure import Exposure, Place, split_all
 from meshkit.model.federation import Federation
+from meshkit.trace.exposed.collect import exports
+from meshkit.trace.exposed.collect.exports import FULL_NAME, LABEL, ZONES, ExportName
 from meshkit.trace.exposed.evidence import ExposedPath
 from meshkit.trace.mesh.collect.gather import READ_END_S
 
-LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
 SOURCE = re.compile(rf"([^/]+)/({LABEL})(?:/([a-z0-9][-a-z0-9.]{{0,252}}))?")
 DOMAIN = r"(?:\.\2\.svc(?:\.cluster\.local)?)?"
 """The end of a full name, with the destination's namespace."""
 
-DESTINATION = re.compile(rf"([^/]+)/(?:({LABEL})/)?((?:{LABEL}\.)?{LABEL}){DOMAIN}(?::([0-9]{{1,5}}))?")
+HOST = rf"(?:{LABEL}\.)?{LABEL}|(?:(?:{LABEL}\.){{2}}){{1,2}}svc\.(?:{ZONES})"
+DESTINATION = re.compile(rf"([^/]+)/(?:({LABEL})/)?({HOST}){DOMAIN}(?::([0-9]{{1,5}}))?")
 MAX_MEMBERS = 16
 """The most members that one trace calls."""
 
@@ -38,6 +40,8 @@ def is_exposure(federation: Federation, source: str, destination: str) -> bool:
         return False
     origin = Place(here[1], here[2])
     (datacenter, namespace, name, _) = there.groups("")
+    if FULL_NAME.fullmatch(name):
+        return False
     name = name.rpartition(".")[2]
     for each in federation.exposures:
         is_caller = _find_caller(each, origin) in each.callers
@@ -47,6 +51,34 @@ def is_exposure(federation: Federation, source: str, destination: str) -> bool:
         if any(place.datacenter == datacenter and namespace in ("", place.namespace) for place in places):
             return True
     return False
+
+
+def may_be_export(federation: Federation, source: str, destination: str) -> bool:
+    """Return whether the destination may be an exported Service, other than the source cluster's own Service."""
+    here = SOURCE.fullmatch(source)
+    there = DESTINATION.fullmatch(destination)
+    if not here or not there or not {here[1], there[1]} <= {dc.name for dc in federation.datacenters}:
+        return False
+    return bool(federation.service_exports and (here[1] != there[1] or FULL_NAME.fullmatch(there[3])))
+
+
+def find_exported(context: Context, source: str, destination: str) -> list[ExposedPath]:
+    """Return the paths to all ports of an exported Service. An exposure with the same name takes precedence."""
+    (here, origin_namespace, workload), (there, namespace, name, _) = parse_arguments(source, destination)
+    origin = Place(find_datacenter(context, here).name, origin_namespace)
+    if is_exposure(context.federation, source, destination) and not context.federation.is_shared(origin):
+        return []
+    wanted = ExportName.parse(there, namespace, name)
+    paths = exports.find_paths(context, origin, wanted, workload)
+    if not paths and FULL_NAME.fullmatch(name):
+        hint = "correct the name, or create a ServiceExport next to the Service. List all: meshkit expose list"
+        if not context.federation.service_exports:
+            hint = "turn on ServiceExports: meshkit federate --service-exports"
+        raise UsageError(f"no cluster exports {wanted.namespace}/{wanted.name}", hint)
+    if (count := len({each.exposure.member for each in paths})) > MAX_MEMBERS:
+        hint = f"name one member: meshkit trace {source} {paths[0].home}/{paths[0].address}"
+        raise UsageError(f"{wanted.name} has {count} members", hint)
+    return paths
 
 
 def parse_arguments(source: str, destination: str) -> tuple[Sequence[str], Sequence[str]]:
@@ -64,7 +96,18 @@ def find_paths(context: Context, source: str, destination: str) -> list[ExposedP
     """Return a path for each named port, or nothing if the arguments name Consul services. Raise UsageError."""
     if not has_kubernetes_form(source, destination) and not _is_import(context, source, destination):
         return []
-    (here, origin_namespace, workload), (there, namespace, name, number) = parse_arguments(source, destination)
+    paths = find_exported(context, source, destination) or _find_exposed(context, source, destination)
+    _, (_, _, name, number) = parse_arguments(source, destination)
+    named = [each for each in paths if not number or each.port.port == int(number)]
+    if not named:
+        ports = ", ".join(map(str, sorted({each.port.port for each in paths})))
+        hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination.rpartition(':')[0]}"
+        raise UsageError(f"port {number} of {name} is not exposed", hint)
+    return [each for each in named if each.is_exposed] or named[:1]
+
+
+def _find_exposed(context: Context, source: str, destination: str) -> list[ExposedPath]:
+    (here, origin_namespace, workload), (there, namespace, name, _) = parse_arguments(source, destination)
     member, _, name = name.rpartition(".")
     origin = Place(find_datacenter(context, here).name, origin_namespace)
     found = _find_exposures(context, origin, Place(find_datacenter(context, there).name, namespace), name)
@@ -76,12 +119,7 @@ def find_paths(context: Context, source: str, destination: str) -> list[ExposedP
                 ExposedPath(exposure=part, port=port, origin=origin, caller=caller, server=server, workload=workload)
                 for port in part.ports
             ]
-    named = [each for each in paths if not number or each.port.port == int(number)]
-    if not named:
-        ports = ", ".join(map(str, sorted({each.port.port for each in paths})))
-        hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination.rpartition(':')[0]}"
-        raise UsageError(f"port {number} of {name} is not exposed", hint)
-    return [each for each in named if each.is_exposed] or named[:1]
+    return paths
 
 
 def _choose_members(exposure: Exposure, member: str, source: str, server: Place) -> Sequence[Exposure]:

@@ -27,7 +27,7 @@ def explain_selector(subject: Subject) -> Conclusion | None:
     if not service or not selector or subject.pods:
         return None
     kube = subject.kube
-    namespace = subject.side.place.namespace
+    namespace = subject.evidence.path.home.namespace
     command = kubectl(kube.context, namespace)
     for kind in ("Deployment", "StatefulSet"):
         for workload in kube.list(kind, namespace):
@@ -98,7 +98,7 @@ def _create_port_fix(subject: Subject, port: int, others: list[int]) -> str:
     if len(others) > 1 or len(get_value(evidence.service, "spec.ports") or ()) > 1:  # such as a port for metrics
         return f"set targetPort in Service {path.exposure.service} to the application's port"
     patch = json.dumps({"spec": {"ports": [{"port": path.port.port, "targetPort": others[0]}]}})
-    command = f"{kubectl(subject.kube.context, path.server.namespace)} patch service {path.exposure.service}"
+    command = f"{kubectl(subject.kube.context, path.home.namespace)} patch service {path.exposure.service}"
     return f"correct the target port: {command} -p {shlex.quote(patch)}"
 
 
@@ -121,10 +121,12 @@ def explain_tls(subject: Subject) -> Conclusion | None:
     if not found:
         return None
     port = int(addresses[0].rpartition(":")[2])
-    reply = subject.kube.loopback_send(get_name(found[0]), path.server.namespace, port, _create_client_hello(), TLS_S)
+    reply = subject.kube.loopback_send(get_name(found[0]), path.home.namespace, port, _create_client_hello(), TLS_S)
     if not reply.data.startswith(TLS_RECORDS):
         return Conclusion("the port doesn't answer TLS either")
     fix = f"let callers use TLS, and repeat the exposure with --protocol {path.port.port}=tcp"
+    if path.exposure.is_shared:
+        fix = f"let callers use TLS, and remove appProtocol from port {path.port.port} of the Service"
     return Conclusion("the port expects TLS", "expose a port without TLS" if path.exposure.jwt else fix)
 
 

@@ -7,10 +7,10 @@ from dataclasses import replace
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
 from meshkit.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
-from meshkit.expose.proxy_config import get_import_name
 from meshkit.expose.proxy_objects import POD_LABELS
 from meshkit.kubernetes import get_name, get_value
 from meshkit.trace.evidence import list_manifests
+from meshkit.trace.exposed.causes.route import REPAIR_ZONE
 from meshkit.trace.exposed.collect import namespaces
 from meshkit.trace.exposed.evidence import CONNECTED
 from meshkit.trace.exposed.follow_ups.subject import Subject
@@ -24,7 +24,7 @@ def explain_import(subject: Subject) -> Conclusion | None:
     """Tell DNS from kube-proxy and from the pod network, with connections that bypass them."""
     side = subject.side
     path = subject.evidence.path
-    cluster_ip = get_value(side.services.get(get_import_name(path.exposure)), "spec.clusterIP")
+    cluster_ip = get_value(side.services.get(path.exposure.import_name), "spec.clusterIP")
     if not cluster_ip or not side.ready:
         return None
     port = path.port.proxy_port
@@ -42,7 +42,7 @@ def explain_import(subject: Subject) -> Conclusion | None:
     if service in opened:
         text = "connections to the Service's address succeed, so DNS fails"
         found = network.explain_dns(subject.kube) or Conclusion("")
-        fix = "repair the cluster's DNS"
+        fix = REPAIR_ZONE if path.exposure.is_shared else "repair the cluster's DNS"
     else:
         text = "connections to the proxies' pods succeed, so the Service's address fails"
         found = network.explain_kube_proxy(subject.kube) or Conclusion("")

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from meshkit.backends.base.consul import Consul
-from meshkit.expose.proxy_config import PREFIX
+from meshkit.expose.planning.configs import PREFIX
 from meshkit.federation.context import Context
 from meshkit.model.federation import Datacenter
 from meshkit.trace import issues

@@ -1,0 +1,1 @@
+"""Install, read and remove the controllers that follow the ServiceExports of teams."""

@@ -1,0 +1,1 @@
+"""The controller of ServiceExports. It runs in a pod, and needs only the standard library."""

@@ -1,0 +1,91 @@
+"""Decide which of a cluster's ServiceExports the other clusters get.
+
+All exports must fit into one ConfigMap. Published entries keep their room, so a new or growing export fails alone.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, replace
+
+from meshkit.exports.controller.documents import Entries, Entry
+from meshkit.exports.controller.entries import RefusedError, create_entry
+from meshkit.exports.controller.inventory import Inventory, get_full_name
+from meshkit.expose.planning.sites import ControllerSettings
+from meshkit.pods.inside.log import log_bug
+
+MAX_BYTES = 950_000
+"""Less than the 1 MiB of a ConfigMap, which also has the controllers' own ports and the problems."""
+
+NAMESPACE_BYTES = MAX_BYTES // 3
+
+PORT_BYTES = 520
+CLUSTER_BYTES = 50
+NAME_COPIES = 8
+"""What a port takes in the proxies' configuration: keys and numbers, each cluster's identity, and its names."""
+
+
+@dataclass(frozen=True)
+class Admission:
+    """A cluster's entries, and the refusals by full name. A refused export may still have its last valid entry."""
+
+    entries: Sequence[Entry]
+    refusals: Mapping[str, RefusedError]
+
+
+def admit(settings: ControllerSettings, found: Inventory, known: Entries) -> Admission:
+    """Return the entries to publish. ``known`` has the published entries of all clusters."""
+    here = settings.site.datacenter
+    by_age = sorted(found["exports"], key=lambda each: (each["metadata"]["creationTimestamp"], get_full_name(each)))
+    exports = {get_full_name(each): each for each in by_age}
+    services = {get_full_name(each): each for each in found["services"]}
+    entries = {each.full_name: each for each in known.get(here, ()) if each.full_name in exports}
+    others = [each for cluster, listed in known.items() if cluster != here for each in listed]
+    room = _Room(settings.clusters, [*entries.values(), *others])
+    refusals = {}
+    for name, export in exports.items():
+        try:
+            entry = create_entry(settings, export, services.get(name), found)
+            room.take(entry, before=entries.get(name))
+            entries[name] = entry
+        except RefusedError as error:
+            refusals[name] = error
+            if error.ends_export:
+                entries.pop(name, None)
+        except Exception as error:  # noqa: BLE001 - one export must not stop the others
+            log_bug("export", error)
+            refusals[name] = RefusedError("Failed", "meshkit has a bug; ask the operator for the controller's log")
+    return Admission([entries[name] for name in sorted(entries)], refusals)
+
+
+def estimate_bytes(entry: Entry, clusters: Sequence[str]) -> int:
+    """Return at least the size that an entry adds to any ConfigMap. The readiness of members doesn't change it."""
+    identities = sum(CLUSTER_BYTES + 2 * len(name) for name in (*clusters, entry.cluster))
+    members = [f"{name}.{entry.cluster}." for name in entry.members] or [""]
+    for_port = sum(PORT_BYTES + identities + NAME_COPIES * len(each + entry.full_name) for each in members)
+    routed = for_port * sum(port.protocol == "TCP" for port in entry.ports)
+    stored = len(json.dumps(asdict(replace(entry, members={})))) + routed // 3
+    return max(routed, stored)
+
+
+class _Room:
+    def __init__(self, clusters: Sequence[str], entries: Sequence[Entry]) -> None:
+        self._clusters = clusters
+        self._used = Counter[str]()
+        for each in entries:
+            self._used[each.namespace] += estimate_bytes(each, clusters)
+
+    def take(self, entry: Entry, before: Entry | None) -> None:
+        """Count the growth of an entry, or raise RefusedError."""
+        if entry == before:
+            return
+        growth = estimate_bytes(entry, self._clusters) - (estimate_bytes(before, self._clusters) if before else 0)
+        hint = "export fewer ports or pods, or ask the operator for meshkit expose"
+        if growth > 0 and self._used[entry.namespace] + growth > NAMESPACE_BYTES:
+            text = f"namespace {entry.namespace} would use over a third of the shared proxies' configuration; {hint}"
+            raise RefusedError("TooLarge", text)
+        if growth > 0 and self._used.total() + growth > MAX_BYTES:
+            raise RefusedError("TooLarge", f"the shared proxies' configuration is full; {hint}")
+        self._used[entry.namespace] += growth

@@ -1,0 +1,121 @@
+"""Define what controllers exchange, and what each one stores in its cluster."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any
+
+from meshkit.expose.planning.objects import create_document
+from meshkit.expose.pod.names import CONFIG_KEY
+from meshkit.files import formats
+from meshkit.kubernetes import Manifest
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
+
+PEERS = "meshkit-peers"
+HEADLESS = "Headless"
+CLUSTER_SET_IP = "ClusterSetIP"
+DAMAGE = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
+
+
+@dataclass(frozen=True)
+class Port:
+    """A port of an exported Service. ``target`` is the pods' port of a headless Service, or 0 if it is unknown."""
+
+    name: str
+    port: int
+    protocol: str = "TCP"
+    app_protocol: str = ""
+    target: int = field(default=0, compare=False)
+
+    def __str__(self) -> str:
+        return " ".join(filter(None, (f"{self.port}/{self.protocol}", self.name, self.app_protocol)))
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One cluster's valid ServiceExport. ``properties`` are the Service's fields that a ServiceImport repeats."""
+
+    cluster: str
+    namespace: str
+    name: str
+    created: str
+    type: str
+    ports: Sequence[Port]
+    properties: Mapping[str, Any] = field(default_factory=dict)
+    labels: Mapping[str, str] = field(default_factory=dict)
+    annotations: Mapping[str, str] = field(default_factory=dict)
+    members: Mapping[str, bool] = field(default_factory=dict)
+    """Whether each pod of a headless Service is ready, by hostname."""
+    allowed: Sequence[str] = field(default_factory=list)
+    """Further namespaces that may call the Service."""
+    clusters: Sequence[str] = field(default_factory=list)
+    """The only clusters that may call the Service (default: all)."""
+
+    @property
+    def full_name(self) -> str:
+        """Return ``NAMESPACE/NAME``."""
+        return f"{self.namespace}/{self.name}"
+
+
+Entries = Mapping[str, Sequence[Entry]]
+"""The entries by cluster."""
+
+
+@dataclass(frozen=True, order=True)
+class Problem:
+    """Why a ServiceExport doesn't work as written. ``is_error`` means that callers may be unable to use it."""
+
+    export: str
+    reason: str
+    text: str
+    is_error: bool
+
+
+@dataclass(frozen=True)
+class Listeners:
+    """The ports of a cluster's proxies. ``closed`` has the Unix time of each unused port's last use."""
+
+    by_key: Mapping[str, int] = field(default_factory=dict)
+    closed: Mapping[str, int] = field(default_factory=dict)
+    last: int = 0
+    """The port that was assigned most recently."""
+
+
+@dataclass(frozen=True)
+class State:
+    """A controller's own entries, the last answers of the other controllers, and what it has derived from them."""
+
+    entries: Entries = field(default_factory=dict)
+    listeners: Listeners = field(default_factory=Listeners)
+    imported: Sequence[str] = ()
+    """The full names of the Services that this cluster imports."""
+    problems: Sequence[Problem] = ()
+
+
+def parse_entries(listed: Sequence[Mapping[str, Any]]) -> list[Entry]:
+    """Create entries from parsed JSON. Raise an exception from DAMAGE."""
+    return [Entry(**{**each, "ports": [Port(**port) for port in each["ports"]]}) for each in listed]
+
+
+def parse_state(found: Manifest | None) -> State | None:
+    """Return the state in a ConfigMap, or None if it is missing or damaged. Raise MeshkitError for a newer format."""
+    formats.EXPORTS.check_object(found, "ConfigMap")
+    try:
+        data = json.loads((found or {})["data"][CONFIG_KEY])
+        return State(
+            entries={cluster: parse_entries(listed) for cluster, listed in data["entries"].items()},
+            listeners=Listeners(**data["listeners"]),
+            imported=data["imported"],
+            problems=[Problem(**each) for each in data["problems"]],
+        )
+    except DAMAGE:
+        return None
+
+
+def create_state_object(state: State) -> Manifest:
+    """Return the ConfigMap that ``parse_state`` reads."""
+    found = create_document(PEERS, SHARED_NAMESPACE, asdict(state))
+    found["metadata"]["annotations"] = formats.EXPORTS.annotations
+    return found

@@ -1,0 +1,174 @@
+"""Turn a ServiceExport and its Service into an entry, or explain why that isn't possible."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+
+from meshkit.exports.controller.documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
+from meshkit.exports.controller.inventory import PROPERTIES, Inventory
+from meshkit.expose.planning import services
+from meshkit.expose.planning.sites import ControllerSettings
+from meshkit.expose.pod.view import SERVICE_LABEL, get_hostname
+from meshkit.kubernetes import Manifest, get_labels, get_name, get_value
+from meshkit.model.exposure import PROXY_LABELS
+
+ALLOWED_ANNOTATION = "meshkit.dev/allow-namespaces"
+CLUSTERS_ANNOTATION = "meshkit.dev/clusters"
+OWN_PREFIX = "meshkit.dev/"
+NOT_ALLOWED = "NamespaceNotAllowed"
+
+MAX_NAMES = 50
+MAX_METADATA_BYTES = 4096
+"""Limits for the lists in annotations and for exported metadata, which every cluster stores."""
+
+# https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set
+DNS_LABEL = re.compile(r"[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?")
+LABEL_VALUE = re.compile(r"[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?")
+LABEL_KEY = re.compile(rf"(?:(?=[^/]{{1,253}}/){DNS_LABEL.pattern}(?:\.{DNS_LABEL.pattern})*/)?{LABEL_VALUE.pattern}")
+
+
+class RefusedError(Exception):
+    """A ServiceExport can't be served as written. With ``ends_export``, its last valid version doesn't stay either."""
+
+    def __init__(self, reason: str, text: str, *, ends_export: bool = False) -> None:
+        super().__init__(text)
+        self.reason = reason
+        self.text = text
+        self.ends_export = ends_export
+
+
+def create_entry(settings: ControllerSettings, export: Manifest, service: Manifest | None, found: Inventory) -> Entry:
+    """Return the entry of a ServiceExport, or raise RefusedError."""
+    metadata = export["metadata"]
+    namespace = metadata["namespace"]
+    if not settings.admits(namespace):
+        text = f"namespace {namespace} may not export Services; ask the operator to add it to exportNamespaces"
+        raise RefusedError(NOT_ALLOWED, text, ends_export=True)
+    if service is None:
+        text = f"namespace {namespace} has no Service {metadata['name']}; give the ServiceExport its Service's name"
+        raise RefusedError("NoService", text, ends_export=True)
+    spec = service["spec"]
+    _check_service(spec)
+    annotations = metadata.get("annotations") or {}
+    _check_annotations(annotations)
+    is_headless = services.is_headless(service)
+    stateful_sets, slices = _find_pods(service, found) if is_headless else ([], [])
+    return Entry(
+        cluster=settings.site.datacenter,
+        namespace=namespace,
+        name=metadata["name"],
+        created=metadata["creationTimestamp"],
+        type=HEADLESS if is_headless else CLUSTER_SET_IP,
+        ports=[
+            _create_port(port, target=_find_target(port, stateful_sets, slices) if is_headless else 0)
+            for port in spec["ports"]
+        ],
+        properties={key: spec[key] for key in PROPERTIES if key in spec},
+        labels=_read_labels(export),
+        annotations=_read_metadata(export, "exportedAnnotations"),
+        members=_list_members(stateful_sets, slices),
+        allowed=_read_names(annotations, ALLOWED_ANNOTATION),
+        clusters=_read_names(annotations, CLUSTERS_ANNOTATION),
+    )
+
+
+def _check_service(spec: Manifest) -> None:
+    reason = "InvalidServiceType"
+    if spec.get("type") == "ExternalName":
+        text = "the Service has the type ExternalName; to reach a host, ask the operator for meshkit expose --host"
+    elif not spec.get("selector"):
+        text = "the Service has no selector; add one, or ask the operator for meshkit expose --host"
+    elif spec["selector"] == PROXY_LABELS:
+        text = "the Service leads to the proxies of an exposure; export a Service that selects the application's pods"
+    elif "IPv4" not in spec.get("ipFamilies", ["IPv4"]):
+        text = "the proxies reach pods only over IPv4; add IPv4 to the Service's ipFamilies"
+    elif all(port.get("protocol", "TCP") != "TCP" for port in spec.get("ports") or ()):
+        reason = "NoTCPPort"
+        text = "the mesh carries only TCP; add a TCP port to the Service"
+    else:
+        return
+    raise RefusedError(reason, text, ends_export=True)
+
+
+def _check_annotations(annotations: Mapping[str, str]) -> None:
+    """Refuse a mistyped key, which would otherwise open the Service to all clusters."""
+    known = (ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION)
+    for key in annotations:
+        if key.startswith(OWN_PREFIX) and key not in known:
+            raise RefusedError("InvalidAnnotation", f"unknown annotation {key}; use {' or '.join(known)}")
+
+
+def _read_names(annotations: Mapping[str, str], key: str) -> list[str]:
+    if key not in annotations:
+        return []
+    names = sorted({each.strip() for each in annotations[key].split(",")})
+    if len(names) > MAX_NAMES or not all(map(DNS_LABEL.fullmatch, names)):
+        text = f"invalid annotation {key}; list 1 to {MAX_NAMES} names in lowercase, with commas and without patterns"
+        raise RefusedError("InvalidAnnotation", text)
+    return names
+
+
+def _read_labels(export: Manifest) -> dict[str, str]:
+    labels = _read_metadata(export, "exportedLabels")
+    for key, value in labels.items():
+        if value and not LABEL_VALUE.fullmatch(value):
+            text = f"invalid value for {key} in exportedLabels; use up to 63 letters, digits, dots and dashes"
+            raise RefusedError("InvalidMetadata", text)
+    return labels
+
+
+def _read_metadata(export: Manifest, name: str) -> dict[str, str]:
+    found: dict[str, str] = get_value(export, f"spec.{name}") or {}
+    if len(json.dumps(found)) > MAX_METADATA_BYTES:
+        raise RefusedError("InvalidMetadata", f"{name} is too large; shorten it to {MAX_METADATA_BYTES} bytes")
+    for key in found:
+        if not LABEL_KEY.fullmatch(key) or key.startswith(OWN_PREFIX):
+            raise RefusedError("InvalidMetadata", f"the key {key!r} in {name} is invalid or reserved; remove it")
+    return found
+
+
+def _create_port(port: Manifest, *, target: int) -> Port:
+    return Port(
+        name=port.get("name", ""),
+        port=port["port"],
+        protocol=port.get("protocol", "TCP"),
+        app_protocol=port.get("appProtocol", ""),
+        target=target,
+    )
+
+
+def _find_pods(service: Manifest, found: Inventory) -> tuple[list[Manifest], list[Manifest]]:
+    """Return the StatefulSets and the EndpointSlices of a headless Service."""
+    own = (service["metadata"]["namespace"], get_name(service))
+    named = (
+        each
+        for each in found["stateful sets"]
+        if (each["metadata"]["namespace"], each["spec"].get("serviceName")) == own
+    )
+    slices = [
+        each
+        for each in found["members"]
+        if (each["metadata"]["namespace"], get_labels(each)[SERVICE_LABEL]) == own and each["addressType"] == "IPv4"
+    ]
+    return services.select_stateful_sets(service, named), slices
+
+
+def _find_target(port: Manifest, stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> int:
+    listed = (each for found in slices for each in found.get("ports") or ())
+    in_pods = (each.get("port", 0) for each in listed if each.get("name", "") == port.get("name", ""))
+    templates = [each["spec"]["template"] for each in stateful_sets]
+    return services.find_target(port, templates) or min(in_pods, default=0)
+
+
+def _list_members(stateful_sets: Sequence[Manifest], slices: Sequence[Manifest]) -> dict[str, bool]:
+    """Return whether each member is ready. Those of StatefulSets keep their addresses while they have no pods."""
+    members = {name: False for each in stateful_sets for name in services.list_hostnames(each)}
+    for endpoint in (each for found in slices for each in found.get("endpoints") or ()):
+        name = get_hostname(endpoint)
+        members[name] = members.get(name) or get_value(endpoint, "conditions.ready") is not False
+    if len(members) > services.MAX_MEMBERS:
+        text = f"a headless Service can have {services.MAX_MEMBERS} pods; scale it down, or give it a cluster IP"
+        raise RefusedError("TooLarge", text)
+    return {name: members[name] for name in sorted(members) if DNS_LABEL.fullmatch(name)}

@@ -1,0 +1,89 @@
+"""Run one pass of the controller.
+
+The first write stores all decisions. The others follow from it, so the next pass finishes an interrupted one.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from meshkit.exports.controller import conditions, documents, plans
+from meshkit.exports.controller.documents import DAMAGE, PEERS, Entries, Entry, Problem
+from meshkit.exports.controller.importer import Importer
+from meshkit.exports.controller.inventory import Inventory, get_full_name
+from meshkit.exports.controller.writes import Writer
+from meshkit.expose.planning import configs, objects
+from meshkit.expose.planning.sites import CONTROLLER_SETTINGS, ControllerSettings
+from meshkit.expose.pod.names import CONFIG_KEY, PROXY
+from meshkit.kubernetes import Manifest
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.pods.inside.errors import ProgramError
+from meshkit.pods.inside.kubernetes import ApiClient
+
+MAX_PROBLEMS = 50
+MAX_TEXT = 400
+"""Limits for the stored problems. Each export's conditions are complete."""
+
+
+class Reconciler:
+    """Writes a cluster's objects. ``publish`` gets the cluster's entries as soon as they are stored."""
+
+    def __init__(self, api: ApiClient, publish: Callable[[str, Sequence[Entry]], None]) -> None:
+        self._writer = Writer(api)
+        self._publish = publish
+        self.failures: Mapping[str, str] = {}
+        """The writes that the API server has refused in the last pass. The next pass stores them as problems."""
+
+    def read_settings(self) -> ControllerSettings:
+        """Return the operator's settings, or raise ProgramError."""
+        try:
+            return ControllerSettings.from_json(_parse(self._writer.read("ConfigMap", CONTROLLER_SETTINGS)))
+        except DAMAGE as error:
+            raise ProgramError(f"ConfigMap {CONTROLLER_SETTINGS} is missing or damaged") from error
+
+    def run(
+        self, settings: ControllerSettings, found: Inventory, answers: Entries, others: Sequence[Problem], now: float
+    ) -> None:
+        """Write everything that differs, and store ``others`` among the problems. Raise ProgramError."""
+        writer = self._writer
+        old_state = writer.read("ConfigMap", PEERS)
+        old_config = writer.read("ConfigMap", PROXY)
+        old_policy = writer.read("NetworkPolicy", PROXY)
+        stored = plans.Stored(documents.parse_state(old_state), _parse(old_config).get("imports", ()), old_policy)
+        plan = plans.create_plan(settings, found, stored, answers, now)
+        state = replace(plan.state, problems=self._list_problems([*others, *plan.state.problems]))
+        writer.apply(documents.create_state_object(state), old_state)
+        here = settings.site.datacenter
+        self._publish(here, state.entries[here])
+
+        exposures = [each.exposure for each in plan.services.values()]
+        writer.apply(objects.create_policy(settings.site, exposures), old_policy)
+        for_metrics = sorted({(each.export, each.reason) for each in state.problems})
+        config = configs.create_config(settings.site, exposures, settings=settings.digest, problems=for_metrics)
+        writer.apply(objects.create_document(PROXY, SHARED_NAMESPACE, config), old_config)
+
+        importer = Importer(writer, found)
+        importer.run([plan.services[name] for name in state.imported])
+        for export in found["exports"]:
+            name = get_full_name(export)
+            failure = importer.failures.get(name, "")
+            listed = conditions.list_conditions(settings, plan.services.get(name), plan.refusals.get(name), failure)
+            with importer.record_failure(name):
+                writer.set_status("ServiceExport", export, conditions.create_status(export, list(listed), now))
+        self.failures = importer.failures
+
+    def _list_problems(self, known: Sequence[Problem]) -> list[Problem]:
+        failed = (Problem(name, plans.IMPORT_FAILED, text, is_error=True) for name, text in self.failures.items())
+        errors_first = sorted((*known, *failed), key=lambda each: (not each.is_error, each))
+        return [replace(each, text=each.text[:MAX_TEXT]) for each in errors_first[:MAX_PROBLEMS]]
+
+
+def _parse(config_map: Manifest | None) -> dict[str, Any]:
+    """Return the document in a ConfigMap, or nothing if it is missing or damaged."""
+    try:
+        return dict(json.loads((config_map or {})["data"][CONFIG_KEY]))
+    except DAMAGE:
+        return {}

@@ -1,0 +1,90 @@
+"""Create those Kubernetes objects of proxies that depend on the exposures."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from meshkit.backends.kube_paths import KINDS
+from meshkit.expose.planning.sites import Site
+from meshkit.expose.pod.names import AGENT_PORT, CONFIG_KEY, MEMBER_LABEL, MESH_PORT, PROXY
+from meshkit.files import formats
+from meshkit.kubernetes import MANAGED, Manifest, find_difference
+from meshkit.model.exposure import EVERYONE, PROXY_LABELS, Exposure
+
+APP_PROTOCOLS = {"http2": "kubernetes.io/h2c"}
+
+
+def create_object(kind: str, name: str, namespace: str, **body: Any) -> Manifest:
+    """Return an object with the labels by which meshkit recognizes it."""
+    metadata = {"name": name, "namespace": namespace, "labels": MANAGED | PROXY_LABELS}
+    return {"apiVersion": KINDS[kind][0], "kind": kind, "metadata": metadata, **body}
+
+
+def create_document(name: str, namespace: str, content: Mapping[str, Any]) -> Manifest:
+    """Return a ConfigMap with a JSON document."""
+    found = create_object("ConfigMap", name, namespace, data={CONFIG_KEY: json.dumps(content, sort_keys=True)})
+    found["metadata"]["annotations"] = formats.PROXIES.annotations
+    return found
+
+
+def is_own(found: Manifest) -> bool:
+    """Return whether meshkit created an object for exposures."""
+    return PROXY_LABELS.items() <= (found["metadata"].get("labels") or {}).items()
+
+
+def create_import(exposure: Exposure, namespace: str) -> Manifest:
+    """Return the Service that selects the proxies. Merged exports can have an unnamed port among others."""
+    ports = [
+        {
+            "name": f"port-{port.port}" if exposure.is_shared else port.name,
+            "port": port.port,
+            "targetPort": port.proxy_port,
+            "appProtocol": APP_PROTOCOLS.get(port.protocol, port.protocol),
+        }
+        for port in exposure.ports
+    ]
+    found = create_object("Service", exposure.import_name, namespace, spec={"selector": PROXY_LABELS, "ports": ports})
+    found["metadata"]["labels"] |= {MEMBER_LABEL: exposure.pod_hostname} if exposure.member else {}
+    return found
+
+
+def create_policy(site: Site, exposures: Sequence[Exposure]) -> Manifest:
+    """Return a policy that selects only the proxies. Their mesh port is open, because it needs a certificate."""
+
+    def allow(namespaces: Iterable[str], ports: Iterable[int]) -> Manifest:
+        peers = [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}} for name in namespaces]
+        return {"from": peers, "ports": [{"port": port} for port in ports]}
+
+    for_agent = allow((site.consul_namespace, "kube-system", *site.scrapers), [AGENT_PORT])
+    for_agent["from"][0]["podSelector"] = {"matchLabels": {"app": "mesh-probe"}}
+    rules = [
+        {"ports": [{"port": MESH_PORT}]},
+        {"from": [{"podSelector": {}}]},
+        for_agent,
+    ]
+    for each in (each for each in exposures if site.place in each.callers):
+        numbers = [port.proxy_port for part in each.split() for port in part.ports]
+        if not numbers:
+            continue  # a rule without ports would open all ports
+        if each.allowed and EVERYONE not in each.allowed:
+            rules.append(allow(each.allowed, numbers))
+        elif each.allowed and each.is_from_chart(site.place):
+            rules.append({"ports": [{"port": number} for number in numbers]})
+        if each.allowed_ranges:
+            blocks = [{"ipBlock": {"cidr": cidr}} for cidr in each.allowed_ranges]
+            rules.append({"from": blocks, "ports": [{"port": number} for number in numbers]})
+    spec = {
+        "podSelector": {"matchLabels": PROXY_LABELS},
+        "policyTypes": ["Ingress", "Egress"],
+        "ingress": rules,
+        "egress": [{}],
+    }
+    return create_object("NetworkPolicy", PROXY, site.namespace, spec=spec)
+
+
+def is_current(wanted: Manifest, found: Manifest | None) -> bool:
+    """Return whether an object exists and has all wanted fields. The items of lists lack their kind."""
+    kind = {key: wanted[key] for key in ("apiVersion", "kind")}
+    return found is not None and not find_difference(wanted, found | kind)

@@ -1,0 +1,107 @@
+"""Find the paths to a Service that a ServiceExport shares."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+from meshkit.backends.base.kube import Ref
+from meshkit.errors import MeshkitError, UsageError
+from meshkit.exports import reader
+from meshkit.expose import members, proxy_config
+from meshkit.federation.context import Context, find_datacenter
+from meshkit.kubernetes import kubectl
+from meshkit.model.exposure import Exposure, Place
+from meshkit.model.shared_exposure import OWN_ZONE, SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.trace.exposed.evidence import ExposedPath, Obstacle
+
+LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
+ZONES = "|".join(map(re.escape, (STANDARD_ZONE, OWN_ZONE)))
+FULL_NAME = re.compile(rf"(?:({LABEL}\.{LABEL})\.)?({LABEL})\.({LABEL})\.svc\.(?:{ZONES})\.?")
+"""The member, the name and the namespace in a name that callers resolve."""
+
+
+@dataclass(frozen=True)
+class ExportName:
+    """What the destination of a trace names. ``member`` is ``HOSTNAME[.CLUSTER]``. Empty parts match everything."""
+
+    datacenter: str
+    namespace: str
+    name: str
+    member: str = ""
+
+    @classmethod
+    def parse(cls, datacenter: str, namespace: str, host: str) -> ExportName:
+        """Read a full name or ``[MEMBER.]NAME``. Alerts name the proxies' namespace instead of the Service's."""
+        if full := FULL_NAME.fullmatch(host):
+            return cls(datacenter, namespace=full[3], name=full[2], member=full[1] or "")
+        member, _, name = host.rpartition(".")
+        return cls(datacenter, "" if namespace == SHARED_NAMESPACE else namespace, name=name, member=member)
+
+    def is_for(self, exposure: Exposure) -> bool:
+        """Return whether this names an exposure or a part of it, without regard to the member."""
+        return self.namespace in ("", exposure.namespace) and self.name in (exposure.hostname, exposure.import_name)
+
+
+def find_paths(context: Context, origin: Place, wanted: ExportName, workload: str = "") -> list[ExposedPath]:
+    """Return the paths to the named cluster if it serves the export, and else to all. Raise MeshkitError."""
+    datacenter = find_datacenter(context, wanted.datacenter).name
+    reading = reader.read(context)
+    exported = (*reading.list_exports(context.federation.zone), *context.federation.controllers)
+    parts = [part for each in exported for part in each.split() if wanted.is_for(part)]
+    if not parts:
+        _explain_absence(context, reading, wanted)
+        return []
+    if origin.datacenter in reading.errors:
+        raise reading.errors[origin.datacenter]
+    parts = _choose(parts, origin, wanted)
+    shared = Place(origin.datacenter, SHARED_NAMESPACE)
+    is_imported = shared in parts[0].callers
+    caller = shared if is_imported and origin.namespace in parts[0].allowed else origin
+    obstacle = "" if is_imported else _find_obstacle(context, reading, origin.datacenter, parts[0])
+    paths = [
+        ExposedPath(part, port, origin=origin, caller=caller, server=server, workload=workload, obstacle=obstacle)
+        for part in parts
+        for port in part.ports
+        for server in part.servers
+    ]
+    if datacenter == origin.datacenter:  # the import stands for all clusters
+        return paths
+    return [each for each in paths if each.server.datacenter == datacenter] or paths
+
+
+def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:
+    """Return the named parts of one exposure. Without a namespace, prefer the origin's own."""
+    parts = [each for each in parts if each.namespace == origin.namespace] or parts
+    if len(names := sorted({f"{wanted.datacenter}/{each.full_name}" for each in parts})) > 1:
+        raise UsageError(f"several exports have the name {wanted.name}", f"use one of: {', '.join(names)}")
+    if chosen := [each for each in parts if wanted.member in ("", each.member, each.pod_hostname)]:
+        return chosen
+    known = members.describe(parts[0].hostnames) or "none"
+    text = f"{parts[0].full_name} has no member {wanted.member}; its members are: {known}"
+    raise UsageError(text, f"leave out the member: meshkit trace {origin} {names[0]}")
+
+
+def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportName) -> None:
+    """Raise MeshkitError if a controller has refused the export, or if a headless one has no members."""
+    name = f"{wanted.namespace}/{wanted.name}"
+    for datacenter, state in reading.states.items():
+        reasons = [each.text for each in state.problems if each.export == name]
+        reasons += ["its Service has no pods" for each in state.entries.get(datacenter, ()) if each.full_name == name]
+        if reasons:
+            command = kubectl(context.get_cluster(datacenter).context, wanted.namespace)
+            hint = f"show its conditions: {command} describe serviceexport {wanted.name}"
+            raise MeshkitError(f"ServiceExport {name} has no effect: {reasons[0]}", hint, scope=datacenter)
+
+
+def _find_obstacle(context: Context, reading: reader.Reading, datacenter: str, exposure: Exposure) -> Obstacle:
+    entries = (each for listed in reading.states[datacenter].entries.values() for each in listed)
+    if any(
+        each.clusters and datacenter not in each.clusters for each in entries if each.full_name == exposure.full_name
+    ):
+        return "export"
+    if not proxy_config.describe_controller(context.federation, context.get_cluster(datacenter)).admits(
+        exposure.namespace
+    ):
+        return "operator"
+    return "" if context.kube[datacenter].get(Ref("Namespace", exposure.namespace)) else "namespace"
