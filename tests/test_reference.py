@@ -218,9 +218,9 @@ def _find_names(folder: str, pattern: str) -> set[str]:
         (
             "metrics",
             "meshkit/probes/agent",
-            r"meshkit_(?!keeper_|gateway_|traffic_|proxy_|exposure_[^e])[a-z_]+|probe_success|probe_duration_seconds",
+            r"meshkit_(?!keeper_|gateway_|traffic_|proxy_|expo(?!sure_e))[a-z_]+|probe_success|probe_duration_seconds",
         ),
-        ("metrics", "meshkit/expose/pod", r"meshkit_(?:proxy_|exposure_[^e]|traffic_state)[a-z_]*"),
+        ("metrics", "meshkit/expose/pod", r"meshkit_(?:proxy_|export_|exposure_[^e]|traffic_state)[a-z_]*"),
         ("metrics", "meshkit/keeper/pod", r"meshkit_(?:keeper|gateway)_[a-z_]+"),
         ("environment", "meshkit", r"MESHKIT_(?!LAB_CLUSTER)[A-Z_]+"),
     ],

@@ -48,7 +48,7 @@ def create_export(name, annotations=None, **spec):
 
 @dataclass(frozen=True)
 class Team:
-    """Each namespace has the pod ``servers`` with nginx and Redis. It answers CLUSTER/NAMESPACE, and is a client too."""
+    """Each namespace has the pod ``servers`` with nginx and Redis. It answers CLUSTER/NAMESPACE, and also calls."""
 
     lab: Lab
     near: str

@@ -50,7 +50,7 @@ def list_deletions(context: Context, datacenters: Iterable[Datacenter]) -> list[
     def find(dc: Datacenter) -> Iterator[Deletion]:
         if is_installed(context, dc):
             for ref in _list_own_definitions(context.kube[dc.name]).values():
-                yield Deletion(dc.name, CRD, ref.name, why="unless you have such objects", is_final=False)
+                yield Deletion(dc.name, CRD, ref.name, why="unless you have such objects")
             yield from namespaces.plan_deletion(context, dc.name, SHARED_NAMESPACE)
 
     return deletion_plans.collect(context, find, datacenters)
@@ -121,7 +121,7 @@ def _reset_exports(kube: Kube) -> None:
         now = kube.clock().timestamp()
         for export in kube.list("ServiceExport"):
             status = create_status(export, [TURNED_OFF], now)
-            kube.patch(get_ref(export), {"status": status}, subresource="status")
+            kube.patch(get_ref(export | {"kind": "ServiceExport"}), {"status": status}, subresource="status")
 
 
 def _list_own_definitions(kube: Kube) -> dict[str, Ref]:

@@ -20,7 +20,7 @@ from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet.concurrent_calls import call_each
 from meshkit.fleet.steps import Step
 from meshkit.model.changes import Change
-from meshkit.model.exposure import Exposure, Place
+from meshkit.model.exposure import Exposure, Place, split_all
 from meshkit.probes.control import schedules
 
 MAX_WEIGHT = 10_000
@@ -57,7 +57,8 @@ class Steering:
     def drain(self, *, force: bool) -> Sequence[Step[Context]]:
         """Return the steps that stop new requests and wait for open ones. Refuse to drain the last ready datacenter."""
         statuses, _ = proxy_status.read_places(self._context, self._places)
-        last = [self._label(each) for each in self._exposed if not force and self._is_last(each, statuses)]
+        served = (each for each in split_all(self._exposed) if self._datacenter in each.datacenters)
+        last = dict.fromkeys(self._label(each) for each in served if not force and self._is_last(each, statuses))
         if last:
             raise MeshkitError(
                 f"{self._datacenter} is the last healthy datacenter of {', '.join(last)}",

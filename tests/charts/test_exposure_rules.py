@@ -69,6 +69,7 @@ CASES = {
         ),
         ["MeshExposureMemberMissing"],
     ),
+    "refused export": (scrape(config={"problems": [["shop/db", "NoService"]]}), ["MeshExportProblem"]),
     "old certificate": (scrape(view={"leaf": LEAF}), []),
     "few errors": (
         f"{scrape()}meshkit_traffic_requests_total{FLOW} 0+100\nmeshkit_traffic_errors_total{FLOW} 0+5\n",

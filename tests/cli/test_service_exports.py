@@ -1,0 +1,164 @@
+"""Turn ServiceExports on and off, and operate exported Services in fake clusters."""
+
+import json
+
+import pytest
+import yaml
+
+from fakes.exports import HTTP, FakeExports
+from meshkit.backends.base.kube import Ref
+from meshkit.exports import definitions
+from meshkit.exports.preflight import GKE_IMPORTS
+from meshkit.expose.pod.names import NO_PODS, RULES
+from meshkit.federation import runner
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
+
+
+@pytest.fixture
+def run(meshkit):
+    def run(line, code=0):
+        result = meshkit(*line.split())
+        assert result.code == code, result.out + result.err
+        return result
+
+    return run
+
+
+@pytest.fixture
+def off(world):
+    runner.run(world.context())
+    return FakeExports(world)
+
+
+@pytest.fixture
+def on(off, run):
+    run("federate --service-exports")
+    off.export("eks")
+    return off
+
+
+def write_file(tmp_path, **keys):
+    file = tmp_path / "mesh.yaml"
+    file.write_text(yaml.safe_dump({"datacenters": {name: {"context": name} for name in ("aks", "eks")}, **keys}))
+    return file
+
+
+def test_dry_run_and_default_install_nothing(off, run):
+    run("federate")
+    assert "deployment/meshkit-controller" in run("federate --service-exports --dry-run").out
+    assert not off.clusters["aks"].find(Ref("Namespace", SHARED_NAMESPACE))
+
+
+def test_later_commands_leave_imports_alone(on, run, tmp_path):
+    on.apis["aks"].writes.clear()
+    for line in ("federate", f"federate -f {write_file(tmp_path)}", "expose eks/shop/backend --to aks/web"):
+        run(line)
+    on.settle()
+    assert (on.apis["aks"].writes, list(on.read_ports("aks"))) == ([], ["backend_shop.80"])
+    assert "need for themselves" in run(f"expose eks/shop/backend --to aks/{SHARED_NAMESPACE}", 2).err
+
+
+def test_turning_off_needs_confirmation_and_keeps_exports(on, run):
+    assert "--yes" in run("federate --no-service-exports", 2).err
+    assert on.read_ports("aks")
+    run("federate --no-service-exports --yes")
+    assert on.read_condition("eks", "Ready")["status"] == "False"
+    for cluster in on.clusters.values():
+        assert not cluster.find(Ref("Namespace", SHARED_NAMESPACE))
+        assert not cluster.every("ServiceImport") + cluster.every("ClusterRole")
+    assert "controllers" not in run("federate").err
+
+
+def test_file_selects_namespaces_and_zone(on, run, tmp_path):
+    on.export("eks", namespace="web")
+    run(f"federate -f {write_file(tmp_path, exportNamespaces=['w*'], exportZone='none')}")
+    (port,) = on.read_ports("aks").values()
+    assert (port["key"], port["hostname"]) == ("backend_web.80", port["service"])
+    assert on.read_condition("eks", "Valid")["reason"] == "NamespaceNotAllowed"
+    assert not on.clusters["aks"].find(Ref("Deployment", "meshkit-exports-dns", SHARED_NAMESPACE))
+    run(f"trace aks/{SHARED_NAMESPACE} aks/{SHARED_NAMESPACE}/{port['hostname']}:80")
+
+
+def test_other_controller_is_refused_before_any_change(off, run):
+    eks = off.clusters["eks"]
+    rule = {"apiGroups": [definitions.GROUP], "resources": ["*"], "verbs": ["create"]}
+    subject = {"kind": "ServiceAccount", "namespace": "other", "name": "agent"}
+    eks.put({"kind": "ClusterRole", "metadata": {"name": "other"}, "rules": [rule]})
+    eks.put(
+        {"kind": "ClusterRoleBinding", "metadata": {"name": "b"}, "roleRef": {"name": "other"}, "subjects": [subject]}
+    )
+    assert "ServiceAccount other/agent" in run("federate --service-exports", 2).err
+    assert "controllers" not in run("federate").err
+
+
+def test_existing_definitions_stay_but_their_imports_are_refused(off, run):
+    eks = off.clusters["eks"]
+    before = [eks.put(each | {"metadata": {"name": each["metadata"]["name"]}}) for each in definitions.create_all()]
+    eks.put({"kind": "ServiceImport", "metadata": {"name": "old", "namespace": "shop"}})
+    assert "ServiceImport shop/old" in run("federate --service-exports", 2).err
+    eks.remove(Ref("ServiceImport", "old", "shop"))
+    run("federate --service-exports")
+    run("destroy --yes")
+    assert list(map(eks.find, definitions.REFS.values())) == before
+
+
+def test_gke_keeps_its_zone(off, run):
+    off.clusters["eks"].put(
+        {"kind": GKE_IMPORTS.kind, "metadata": {"name": GKE_IMPORTS.name}, "spec": {"names": {"kind": "Other"}}}
+    )
+    assert "names under meshkit.local" in run("federate --service-exports").err
+    run("federate")
+    off.export("eks")
+    assert off.read_ports("aks")["backend_shop.80"]["hostname"] == "backend.shop.svc.meshkit.local"
+
+
+@pytest.mark.usefixtures("on")
+def test_rendering_omits_what_controllers_write(run, tmp_path):
+    run(f"render --output-dir {tmp_path}/out")
+    rendered = yaml.safe_load_all((tmp_path / "out/aks/meshkit.yaml").read_text())
+    names = {(each["kind"], each["metadata"]["name"]) for each in rendered}
+    assert {("Deployment", "meshkit-controller"), ("Deployment", "meshkit-proxy")} <= names
+    assert (
+        not {("ConfigMap", "meshkit-proxy"), ("NetworkPolicy", "meshkit-proxy"), ("ConfigMap", "meshkit-peers")} & names
+    )
+    assert "CustomResourceDefinition" not in dict(names)
+
+
+def test_rules_outlast_federate_and_prefer_exposures(on, run):
+    on.export("aks", ports=[HTTP, {"name": "extra", "port": 81}])
+    assert "last healthy" in run("drain aks shop/backend", 1).err  # of port 81
+    run("drain eks shop/backend")
+    run("federate")
+    assert on.read("aks", SHARED_NAMESPACE, RULES)["drained"] == {"backend_shop": ["eks"]}
+    run("expose eks/shop/backend --to aks/web")
+    run("undrain eks shop/backend")
+    assert on.read("aks", SHARED_NAMESPACE, RULES)["drained"]
+    run("undrain eks backend_shop")
+    assert not on.read("aks", SHARED_NAMESPACE, RULES)["drained"]
+
+
+def test_list_and_status_cover_exports(on, run):
+    (listed,) = json.loads(run("expose list -o json").out)
+    assert (listed["exported"], listed["states"], listed["callers"]) == (
+        True,
+        {"eks": "ready"},
+        ["aks/shop", "eks/shop"],
+    )
+    assert "1 exposure" in run("status").out
+    on.states["eks"] = NO_PODS
+    assert "Service backend in eks/shop has no ready pods" in run("check", 1).out
+    on.states.clear()
+    on.clusters["eks"].remove(Ref("Service", "backend", "shop"))
+    assert "has no Service backend" in run("status", 1).out
+    assert "has no Service backend" in run("trace aks/shop eks/shop/backend", 1).err
+
+
+def test_trace_names_what_prevents_an_import(on, run):
+    def find_fix(source):
+        return json.loads(run(f"trace {source} eks/shop/backend -o json", 1).out)["cause"]["fix"]
+
+    assert find_fix("aks/web").endswith("meshkit.dev/allow-namespaces=web")
+    on.clusters["aks"].remove(Ref("Namespace", "shop"))
+    assert find_fix("aks/shop").endswith("create namespace shop")
+    on.export("eks", annotations={"meshkit.dev/clusters": "eks"})
+    assert find_fix("aks/shop").startswith("add aks to the annotation")

@@ -1,0 +1,194 @@
+"""Test the controller's decisions with fake clusters."""
+
+import json
+import subprocess
+import sys
+from dataclasses import asdict, replace
+
+import pytest
+
+from fakes.exports import HTTP, STATE, FakeExports
+from meshkit.backends.base.kube import Ref
+from meshkit.exports import workloads
+from meshkit.exports.controller import admission, documents, listeners, merge
+from meshkit.exports.controller.documents import Entry, Listeners, Port, State
+from meshkit.expose.planning import configs, objects
+from meshkit.expose.planning.sites import CONTROLLER_SETTINGS, ControllerSettings, Site
+from meshkit.expose.pod.names import FIRST_IMPORT_PORT
+from meshkit.expose.pod.view import View
+from meshkit.files.formats import ANNOTATION, NewerVersionError
+from meshkit.lab import images
+from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.pods.inside.errors import ProgramError
+
+SITE = Site("aks", SHARED_NAMESPACE, "consul", "consul:8501", "gateway", 443, scrapers=(), options={})
+KEY = "backend_shop.80"
+
+
+@pytest.fixture
+def mesh(world):
+    made = FakeExports(world)
+    for name, cluster in made.clusters.items():
+        settings = ControllerSettings(replace(SITE, datacenter=name), list(made.clusters), STANDARD_ZONE)
+        cluster.put({"kind": "Namespace", "metadata": {"name": SHARED_NAMESPACE}})
+        cluster.put(objects.create_document(CONTROLLER_SETTINGS, SHARED_NAMESPACE, asdict(settings)))
+        cluster.put(objects.create_object("Deployment", CONTROLLER, SHARED_NAMESPACE, spec={}))
+    made.export("eks")
+    return made
+
+
+def create_ports(count):
+    return [{"name": f"p{number}", "port": number + 1} for number in range(count)]
+
+
+def test_program_needs_only_its_archive(tmp_path):
+    archive = tmp_path / "controller.zip"
+    archive.write_bytes(workloads.PROGRAM.archive)
+    code = f"import sys; sys.path.insert(0, {str(archive)!r}); import {workloads.PROGRAM.module}"
+    assert subprocess.run([sys.executable, "-IS", "-c", code], capture_output=True, check=False).stderr == b""
+
+
+def test_lab_has_image_of_dns_server():
+    assert images.EXPORTS_DNS.endswith(workloads.COREDNS)
+
+
+@pytest.mark.parametrize(
+    ("change", "reason", "stays"),
+    [
+        ({"type": "ExternalName"}, "InvalidServiceType", False),
+        ({"selector": {}}, "InvalidServiceType", False),
+        ({"selector": {"meshkit.dev/proxy": "true"}}, "InvalidServiceType", False),
+        ({"ipFamilies": ["IPv6"]}, "InvalidServiceType", False),
+        ({"ports": [{"port": 53, "protocol": "UDP"}]}, "NoTCPPort", False),
+        ({"ports": create_ports(600)}, "TooLarge", True),
+        ({"annotations": {"meshkit.dev/cluster": "eks"}}, "InvalidAnnotation", True),
+        ({"annotations": {"meshkit.dev/clusters": ""}}, "InvalidAnnotation", True),
+        ({"annotations": {"meshkit.dev/allow-namespaces": "*"}}, "InvalidAnnotation", True),
+        ({"export": {"exportedLabels": {"a": "b c"}}}, "InvalidMetadata", True),
+        ({"export": {"exportedLabels": {"meshkit.dev/import": "no"}}}, "InvalidMetadata", True),
+        ({"export": {"exportedAnnotations": {"a": "b" * 5000}}}, "InvalidMetadata", True),
+    ],
+)
+def test_refused_change_affects_only_its_export(mesh, change, reason, stays):
+    mesh.export("eks", namespace="web")
+    before = mesh.read_ports("aks")
+    mesh.export("eks", **change)
+    assert mesh.read_condition("eks", "Valid")["reason"] == reason
+    assert mesh.read_condition("eks", "Ready")["status"] == str(stays)
+    assert mesh.read_ports("aks") == {key: each for key, each in before.items() if stays or key != KEY}
+
+
+def test_growing_export_displaces_no_younger_one(mesh):
+    mesh.export("eks", "younger", ports=create_ports(300))
+    mesh.export("eks", ports=create_ports(300))
+    assert [mesh.read_condition("eks", "Valid", name)["reason"] for name in ("backend", "younger")] == [
+        "TooLarge",
+        "Valid",
+    ]
+
+
+@pytest.mark.parametrize("length", [1, 8, 38])
+@pytest.mark.parametrize("count", [2, 10])
+@pytest.mark.parametrize("members", [0, 5])
+def test_estimate_covers_configuration_and_state(length, count, members):
+    name = "x" * length
+    clusters = [f"{name}{number}" for number in range(count)]
+    pods = {f"{name}-{number}": False for number in range(members)}
+    kind = documents.HEADLESS if pods else documents.CLUSTER_SET_IP
+    entry = Entry(
+        clusters[0], name, name, "2030-01-01T00:00:00Z", kind, [Port(name, 65535, target=65535)], members=pods
+    )
+
+    def measure(entries):
+        exposures = [each.exposure for each in merge.merge({clusters[0]: entries}, clusters, STANDARD_ZONE)]
+        ports = listeners.assign(Listeners(), [key for each in exposures for key in each.list_keys()], (), now=0)
+        config = configs.create_config(
+            replace(SITE, datacenter=clusters[0]), [each.with_listeners(ports.by_key) for each in exposures]
+        )
+        state = State({clusters[0]: entries}, ports, [each.full_name for each in exposures])
+        return len(json.dumps(config)), len(json.dumps(asdict(state)))
+
+    other = replace(entry, name="other")
+    growth = max(after - before for before, after in zip(measure([other]), measure([other, entry]), strict=True))
+    assert growth <= admission.estimate_bytes(entry, clusters) < 2 * growth
+
+
+def test_each_port_leads_to_clusters_that_agree_on_it(mesh):
+    mesh.export("aks", ports=[HTTP | {"appProtocol": "grpc"}, {"name": "admin", "port": 81}])
+    assert {key: list(each["peers"]) for key, each in mesh.read_ports("aks").items()} == {
+        KEY: ["eks"],
+        "backend_shop.81": ["aks"],
+    }
+    assert list(mesh.read_ports("aks", "exports")) == ["backend_shop.81"]
+    assert {mesh.read_condition(name, "Conflict")["reason"] for name in mesh.clusters} == {"PortConflict"}
+
+
+def test_serving_proxies_enforce_clusters_even_if_callers_never_hear(mesh):
+    mesh.silent.add("eks")
+    mesh.export("eks", annotations={"meshkit.dev/clusters": "eks"})
+    assert list(mesh.read_ports("eks", "exports")[KEY]["callers"].values()) == ["eks"]
+
+
+def test_removed_label_leaves_import(mesh):
+    mesh.export("eks", export={"exportedLabels": {"tier": "gold"}})
+    mesh.export("eks")
+    assert "tier" not in mesh.clusters["aks"].find(Ref("ServiceImport", "backend", "shop"))["metadata"]["labels"]
+
+
+def test_silence_removes_nothing_even_without_stored_answers(mesh):
+    mesh.silent.add("eks")
+    mesh.apis["aks"].writes.clear()
+    mesh.settle()
+    mesh.clusters["aks"].remove(STATE)
+    with pytest.raises(ProgramError, match="exports of eks are lost"):
+        mesh.settle()
+    assert not mesh.apis["aks"].writes
+    mesh.silent.clear()
+    mesh.settle()
+    assert [path.rpartition("/")[2] for path in mesh.apis["aks"].writes] == [STATE.name]
+
+
+def test_newer_state_is_not_overwritten(mesh):
+    mesh.clusters["aks"].patch(STATE, {"metadata": {"annotations": {ANNOTATION: "2"}}})
+    with pytest.raises(NewerVersionError):
+        mesh.settle()
+
+
+def test_foreign_import_stays(mesh):
+    foreign = mesh.clusters["eks"].put({"kind": "ServiceImport", "metadata": {"name": "other", "namespace": "shop"}})
+    mesh.export("eks", "other")
+    assert "other controller" in mesh.read_condition("eks", "Ready", "other")["message"]
+    assert mesh.clusters["eks"].find(Ref("ServiceImport", "other", "shop")) == foreign
+
+
+def test_port_is_reused_only_after_it_was_closed_for_long(monkeypatch):
+    monkeypatch.setattr(listeners, "END_PORT", FIRST_IMPORT_PORT + 2)
+    ports = listeners.assign(Listeners(), ["shop"], (), now=0)
+    ports = listeners.assign(ports, ["web"], (), now=0)
+    assert ports.by_key == {"web": FIRST_IMPORT_PORT + 1}
+    day = 86400
+    for mentioned, now in (((), 1), ({FIRST_IMPORT_PORT}, day), ((), day + listeners.REST_S - 1)):
+        ports = listeners.assign(ports, ["web", "bank"], mentioned, now)
+        assert "bank" not in ports.by_key
+    assert listeners.assign(ports, ["web", "bank"], (), now=2 * day).by_key["bank"] == FIRST_IMPORT_PORT
+
+
+def test_proxies_keep_namespaces_apart(mesh):
+    slices = [
+        {
+            "metadata": {"namespace": namespace, "labels": {"kubernetes.io/service-name": name}},
+            "addressType": "IPv4",
+            "ports": [{"name": "http", "port": 8080}],
+            "endpoints": [{"addresses": [f"10.0.0.{number}"]}],
+        }
+        for number, (namespace, name) in enumerate([("web", "backend"), ("shop", "backend"), ("shop", "meshkit-proxy")])
+    ]
+    view = View(config=mesh.read("eks", SHARED_NAMESPACE), slices=slices)
+    assert view.find_endpoints(mesh.read_ports("eks", "exports")[KEY]) == [("10.0.0.1", 8080)]
+    assert view.list_used_slices() == [slices[1]]
+
+
+def test_drained_cluster_still_serves_members_and_its_controller():
+    view = View(rules={"drained": {"*": ["eks"]}})
+    names = ("backend_shop", "db-0.eks.db_shop", "meshkit-exports-eks")
+    assert [view.is_drained(name, "eks") for name in names] == [True, False, False]
