@@ -119,7 +119,10 @@ class Team:
     def wait_for_answer(self, address, text, **place):
         """Wait until several new connections get an answer, because each proxy applies a change by itself."""
         script = f"for each in 1 2 3 4 5 6 7 8 9 10; do curl -fsS -m 3 {address} || break; done"
-        wait_for(lambda: all(text in line for line in self.run(script, **place).split("\n")), f"{text} from {address}")
+        wait_for(
+            lambda: all(line.startswith(text) for line in self.run(script, **place).split("\n")),
+            f"{text} from {address}",
+        )
 
     @contextmanager
     def unready(self, cluster):

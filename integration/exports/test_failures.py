@@ -7,10 +7,10 @@ from contextlib import closing, suppress
 
 import pytest
 from clusters import CUTS_LINKS
-from exports import teams
 from exports.teams import HTTP, REDIS, SHOP, get_host
 from federation.mesh import wait_for
 
+from exports import teams
 from expose import databases
 from meshkit.backends.kube_paths import build_path
 from meshkit.exports.controller.inventory import WATCHES

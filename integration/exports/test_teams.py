@@ -5,11 +5,11 @@ import subprocess
 
 import pytest
 from bench.stateful_sets import create_members
-from exports import teams
 from exports.teams import BANK, CONTROLLER_USER, HTTP, REDIS, SHOP, create_export, create_service, get_host
 from federation.mesh import wait_for, writes
 from pasting.shell import paste
 
+from exports import teams
 from expose import apps, databases, test_streams
 from meshkit.expose.pod.names import AGENT_PORT, IMPORT_LABEL
 from meshkit.expose.proxy_objects import SELECTOR
@@ -22,7 +22,7 @@ BACKEND = get_host("backend")
 
 
 def trace(mesh, source, destination):
-    done = mesh.meshkit("trace", source, destination, "-o", "json", check=False)
+    done = mesh.meshkit("trace", source, destination, "--yes", "-o", "json", check=False)
     assert done.stdout, done.stderr
     return json.loads(done.stdout)
 
@@ -100,7 +100,8 @@ def test_members_follow_their_stateful_set(team, exporting):
 
     team.kubectl(team.far, "scale", "statefulset/db", "--replicas=2")
     team.wait_for_answer(f"{second}:8080", "db-1")
-    assert trace(exporting, f"{team.near}/shop", f"{team.far}/shop/{second}")["verdict"] == "healthy"
+    found = trace(exporting, f"{team.near}/shop", f"{team.far}/shop/{second}")
+    assert found["verdict"] == "healthy", json.dumps(found)
     team.kubectl(team.far, "scale", "statefulset/db", "--replicas=1")
     wait_for(lambda: "Could not resolve" in team.call(f"{second}:8080"), "the end of the name")
     team.lab.delete_pods(team.far, SHOP, "db-0")
@@ -173,7 +174,7 @@ def test_bad_exports_are_explained_and_harm_no_other(team, exporting):
     assert "53/UDP" in team.wait_for_condition(team.far, "backend", "Limited", "OnlyTCP")
     problem = wait_for_problem(exporting, "export_problem", "has no Service orphan")
     assert "NoService" in paste(team.lab, problem["fix"].partition(": ")[2]).stdout
-    assert 'exposure="shop/orphan",reason="NoService"} 1' in read_metrics(team, team.far)
+    assert 'exposure="shop/orphan",kind="NoService"} 1' in read_metrics(team, team.far)
 
 
 def test_refused_import_is_reported_until_it_succeeds(team, exporting):
@@ -199,7 +200,7 @@ def test_outages_reach_status_metrics_and_trace(team, exporting):
         wait_for(lambda: f'target="{BACKEND}:80"}} 0' in read_metrics(team, team.near), "the metric")
         cause = trace(exporting, proxies, f"{proxies}/{BACKEND}:80")["cause"]  # the command of the alert
         assert cause["code"] == "application_no_pods"
-        assert "servers" in cause["text"]
+        assert "servers" in cause["evidence"]
     with team.without_controller(team.far):
         wait_for_problem(exporting, "application_no_pods", f"the controller in {team.far} is not ready")
         team.wait_for_answer(BACKEND, team.far)

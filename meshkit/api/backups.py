@@ -10,6 +10,7 @@ from meshkit.api import exposing
 from meshkit.api.results import IncompleteError, Result
 from meshkit.backends.kubeconfig_entries import read_contexts
 from meshkit.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.exports import preflight
 from meshkit.federation import lock, runner, shared_state
 from meshkit.federation.backup.archive import Backup
 from meshkit.federation.backup.create import create_backup
@@ -71,7 +72,7 @@ def restore(caller: Caller, backup: Backup, passphrase: bytes | None, name: str,
     )
     with (
         caller.connect(federation, state, all_of_them=True) as opened,
-        lock.held(defaults.resolve_defaults(opened), "recover" if context else "restore") as locked,
+        lock.held(preflight.prepare(defaults.resolve_defaults(opened)), "recover" if context else "restore") as locked,
     ):
         restore_steps.use_certificates(locked, backup)
         results = runner.run(

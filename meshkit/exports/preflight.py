@@ -88,7 +88,7 @@ def _find_writers(kube: Kube) -> Iterator[tuple[str, str]]:
         for role in kube.list("ClusterRole")
         if not is_managed(role["metadata"]) and any(map(_can_create_imports, role.get("rules") or ()))
     }
-    for binding in kube.list("ClusterRoleBinding") if roles else ():
+    for binding in kube.list("ClusterRoleBinding"):
         for subject in binding.get("subjects") or ():
             if binding["roleRef"]["name"] in roles and subject["kind"] == "ServiceAccount":
                 yield f"{subject['namespace']}/{subject['name']}", get_name(binding)

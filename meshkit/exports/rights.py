@@ -39,9 +39,9 @@ VALIDATIONS = {
 
 
 def create_for_controller() -> Iterator[Manifest]:
-    """Yield the controller's account. Its limits precede its rights."""
-    yield from _create_admission_policy()
+    """Yield the controller's account, which marks an installation until the end. Its limits precede its rights."""
     yield create_object("ServiceAccount", CONTROLLER)
+    yield from _create_admission_policy()
     in_cluster = [
         _allow("", ["namespaces", "services"], WATCH),
         _allow("apps", ["statefulsets"], WATCH),

@@ -37,6 +37,7 @@ from meshkit.kubernetes import get_name, get_value, kubectl, parse_version
 from meshkit.model.changes import Change
 from meshkit.model.exposure import Exposure, Place
 from meshkit.model.federation import Datacenter, Federation
+from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.probes.agent.expected_exposures import INDEX
 
 TASK = "exposures"
@@ -219,14 +220,21 @@ def _wait(context: Context, dc: Datacenter, place: Place) -> None:
 
 
 def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
-    return sorted({*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)})
+    """Return the namespaces to clear. Shared proxies stay listed until ``federate`` has removed their controller."""
+    unused = {*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)}
+    shared = Place(dc.name, SHARED_NAMESPACE)
+    if shared in unused and context.kube[dc.name].get(Ref("ServiceAccount", CONTROLLER, SHARED_NAMESPACE)):
+        unused.remove(shared)
+    return sorted(unused)
 
 
 def _remove_unused(context: Context, dc: Datacenter) -> None:
-    for place in _find_unused(context, dc):
+    unused = _find_unused(context, dc)
+    for place in unused:
         uninstall(context, place)
         context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
-    proxy_index.write(context, dc, find_places(context.federation.all_exposures))
+    if unused:
+        proxy_index.write(context, dc, set(proxy_index.read(context, dc)) - set(unused))
 
 
 def uninstall(context: Context, place: Place) -> None:

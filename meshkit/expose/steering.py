@@ -37,20 +37,20 @@ class Steering:
         self._label = partial(exposures.get_label, context.federation)
         served = [each for each in known if not datacenter or datacenter in each.datacenters]
         self._exposed = [each for each in served if not each.headless]
+        # The rule for a whole datacenter also applies to later exports, so the shared proxies always need it.
+        affected = [*self._exposed, *(() if name else context.federation.controllers)]
         if fixed := ", ".join(self._label(each) for each in served if each.headless):
             text = f"drains and weights don't apply to {fixed}, because a member's name leads only to that member"
-            if not self._exposed:
+            if not affected:
                 raise UsageError(text, "move the clients with the database's own tools")
             context.observe(Note(text))
-        if not self._exposed:
+        if not affected:
             raise UsageError(
                 f"{datacenter} doesn't serve {name or 'any exposed Service'}", "list the exposures: meshkit expose list"
             )
         self._copies = traffic_rules.read(context)
         self._rules = self._copies.newest
-        self._places = [
-            place for place in proxy_config.find_places(self._exposed) if place.datacenter in self._copies.found
-        ]
+        self._places = [place for place in proxy_config.find_places(affected) if place.datacenter in self._copies.found]
         for cluster, error in self._copies.errors.items():
             context.observe(Note(f"keeps its old rules until you run this command again: {error.text}", cluster))
 
@@ -87,9 +87,9 @@ class Steering:
     def undrain(self) -> Sequence[Step[Context]]:
         """Return the step that reverses a drain. If a whole datacenter is drained, its other services stay drained."""
         drained = {name: [dc for dc in names if dc != self._datacenter] for name, names in self._rules.drained.items()}
-        for each in self._context.federation.services:
-            if self._name not in (ALL, each.name) and self._datacenter in self._rules.get_drained(each.name):
-                drained[each.name] = sorted([*drained.get(each.name, ()), self._datacenter])
+        for name in sorted({*(each.name for each in self._context.federation.services), *self._rules.list_exports()}):
+            if self._name not in (ALL, name) and self._datacenter in self._rules.get_drained(name):
+                drained[name] = sorted([*drained.get(name, ()), self._datacenter])
         rules = replace(self._rules, drained={name: names for name, names in drained.items() if names})
         for name in (
             self._label(each) for each in self._exposed if self._datacenter in rules.shares.get(each.name, ())
@@ -130,7 +130,7 @@ class Steering:
         return not others and self._datacenter not in drained and states[self._datacenter] != NO_PODS
 
     def _create_step(self, command: str, rules: Rules, result: str) -> Step[Context]:
-        names = ", ".join(map(self._label, self._exposed))
+        names = ", ".join(map(self._label, self._exposed)) or "later exports"
         change = Change("verify" if rules == self._rules else "update", f"traffic rules of {names}", why=result)
         return Step(
             name="rules",

@@ -7,7 +7,8 @@ import yaml
 
 from fakes.exports import HTTP, FakeExports
 from meshkit.backends.base.kube import Ref
-from meshkit.exports import definitions
+from meshkit.errors import MeshkitError
+from meshkit.exports import definitions, removal
 from meshkit.exports.preflight import GKE_IMPORTS
 from meshkit.expose.pod.names import NO_PODS, RULES
 from meshkit.federation import runner
@@ -72,6 +73,7 @@ def test_turning_off_needs_confirmation_and_keeps_exports(on, run):
 def test_file_selects_namespaces_and_zone(on, run, tmp_path):
     on.export("eks", namespace="web")
     run(f"federate -f {write_file(tmp_path, exportNamespaces=['w*'], exportZone='none')}")
+    run(f"federate -f {write_file(tmp_path)}")
     (port,) = on.read_ports("aks").values()
     assert (port["key"], port["hostname"]) == ("backend_web.80", port["service"])
     assert on.read_condition("eks", "Valid")["reason"] == "NamespaceNotAllowed"
@@ -162,3 +164,21 @@ def test_trace_names_what_prevents_an_import(on, run):
     assert find_fix("aks/shop").endswith("create namespace shop")
     on.export("eks", annotations={"meshkit.dev/clusters": "eks"})
     assert find_fix("aks/shop").startswith("add aks to the annotation")
+
+
+def test_interrupted_removal_is_finished_after_other_commands(on, run, monkeypatch):
+    def fail(*_):
+        raise MeshkitError("interrupted")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(removal, "remove", fail)
+        run("federate --no-service-exports --yes", 1)
+    run("expose eks/shop/backend --to aks/web")
+    run("federate --yes")
+    assert not on.clusters["aks"].every("ClusterRole")
+
+
+def test_cluster_without_exports_can_be_drained_for_later_ones(on, run):
+    for command, drained in (("drain", {"*": ["aks"]}), ("undrain", {})):
+        run(f"{command} aks")
+        assert on.read("eks", SHARED_NAMESPACE, RULES)["drained"] == drained

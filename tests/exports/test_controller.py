@@ -19,7 +19,6 @@ from meshkit.expose.pod.view import View
 from meshkit.files.formats import ANNOTATION, NewerVersionError
 from meshkit.lab import images
 from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE, STANDARD_ZONE
-from meshkit.pods.inside.errors import ProgramError
 
 SITE = Site("aks", SHARED_NAMESPACE, "consul", "consul:8501", "gateway", 443, scrapers=(), options={})
 KEY = "backend_shop.80"
@@ -35,6 +34,10 @@ def mesh(world):
         cluster.put(objects.create_object("Deployment", CONTROLLER, SHARED_NAMESPACE, spec={}))
     made.export("eks")
     return made
+
+
+def read_problems(mesh, cluster):
+    return [each.reason for each in documents.parse_state(mesh.clusters[cluster].find(STATE)).problems]
 
 
 def create_ports(count):
@@ -62,6 +65,7 @@ def test_lab_has_image_of_dns_server():
         ({"ports": [{"port": 53, "protocol": "UDP"}]}, "NoTCPPort", False),
         ({"ports": create_ports(600)}, "TooLarge", True),
         ({"annotations": {"meshkit.dev/cluster": "eks"}}, "InvalidAnnotation", True),
+        ({"annotations": {"meshkit.dev/clusters": "ask"}}, "InvalidAnnotation", True),
         ({"annotations": {"meshkit.dev/clusters": ""}}, "InvalidAnnotation", True),
         ({"annotations": {"meshkit.dev/allow-namespaces": "*"}}, "InvalidAnnotation", True),
         ({"export": {"exportedLabels": {"a": "b c"}}}, "InvalidMetadata", True),
@@ -140,12 +144,53 @@ def test_silence_removes_nothing_even_without_stored_answers(mesh):
     mesh.apis["aks"].writes.clear()
     mesh.settle()
     mesh.clusters["aks"].remove(STATE)
-    with pytest.raises(ProgramError, match="exports of eks are lost"):
-        mesh.settle()
-    assert not mesh.apis["aks"].writes
+    mesh.settle()
+    assert read_problems(mesh, "aks") == ["AnswerLost"]
     mesh.silent.clear()
     mesh.settle()
-    assert [path.rpartition("/")[2] for path in mesh.apis["aks"].writes] == [STATE.name]
+    assert not read_problems(mesh, "aks")
+    assert {path.rpartition("/")[2] for path in mesh.apis["aks"].writes} == {STATE.name}
+
+
+def test_hanging_namespace_delays_others_only_once(mesh):
+    api = mesh.apis["aks"]
+    api.hanging.add("shop")
+    for name in ("one", "two", "three"):
+        mesh.export("eks", name)
+    api.writes.clear()
+    mesh.export("eks", namespace="web")
+    assert mesh.clusters["aks"].find(Ref("ServiceImport", "backend", "web"))
+    assert sum("/shop/" in path for path in api.writes) == 2  # one for each pass
+
+
+def test_refused_export_still_follows_pods_and_removed_callers(mesh):
+    def run_pod(address):
+        labels = {"kubernetes.io/service-name": "backend", "service.kubernetes.io/headless": ""}
+        metadata = {"name": "pods", "namespace": "shop", "labels": labels}
+        mesh.clusters["eks"].put(
+            {
+                "kind": "EndpointSlice",
+                "metadata": metadata,
+                "addressType": "IPv4",
+                "endpoints": [{"addresses": [address]}],
+            }
+        )
+
+    mesh.export("eks", clusterIP="None", annotations={"meshkit.dev/allow-namespaces": "web"})
+    assert read_problems(mesh, "eks") == ["NoMembers"]
+    run_pod("10.0.0.1")
+    mesh.settle()
+    run_pod("10.0.0.2")
+    mesh.export("eks", clusterIP="None", export={"exportedLabels": {"a b": ""}})
+    assert list(mesh.read_ports("aks")) == ["10-0-0-2_eks_backend_shop.80"]
+    assert '"web"' not in json.dumps(mesh.clusters["aks"].every("NetworkPolicy"))
+
+
+def test_problems_of_one_team_hide_no_others(mesh):
+    for number in range(60):
+        mesh.clusters["eks"].put({"kind": "ServiceExport", "metadata": {"name": f"s{number}", "namespace": "shop"}})
+    mesh.export("eks", namespace="web", type="ExternalName")
+    assert "InvalidServiceType" in read_problems(mesh, "eks")
 
 
 def test_newer_state_is_not_overwritten(mesh):

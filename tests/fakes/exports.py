@@ -21,23 +21,25 @@ CONFIG = Ref("ConfigMap", PROXY, SHARED_NAMESPACE)
 
 
 class FakeApi:
-    """The pod's client for a fake cluster. ``writes`` has the path of each write."""
+    """The pod's client for a fake cluster. ``writes`` has the path of each write. ``hanging`` are namespaces."""
 
     def __init__(self, cluster):
         self._cluster = cluster
         self.writes = []
+        self.hanging = set()
 
-    def apply(self, path, item, _manager):
-        self.writes.append(path)
-        return self._cluster.apply(json.loads(json.dumps(item)))
-
-    def request(self, method, path, item=None):
-        namespace, resource, name, *_ = urlsplit(path).path.partition("/namespaces/")[2].split("/")
+    def request(self, method, path, item=None, patch=""):
+        path = urlsplit(path).path
+        namespace, resource, name, *_ = path.partition("/namespaces/")[2].split("/")
+        if method != "GET":
+            self.writes.append(path)
+        if namespace in self.hanging:
+            raise StatusError("timeout", 504)
+        if patch:
+            return self._cluster.apply(json.loads(json.dumps(item)))
         ref = Ref(next(kind for kind, (_, plural) in KINDS.items() if plural == resource), name, namespace)
         if not (found := self._cluster.find(ref)):
             raise StatusError("not found", 404)
-        if method != "GET":
-            self.writes.append(path)
         if method == "DELETE":
             self._cluster.delete(ref)
         return self._cluster.patch(ref, item, subresource="status") if method == "PATCH" else found

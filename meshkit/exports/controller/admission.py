@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 
 from meshkit.exports.controller.documents import Entries, Entry
-from meshkit.exports.controller.entries import RefusedError, create_entry
+from meshkit.exports.controller.entries import RefusedError, create_entry, refresh
 from meshkit.exports.controller.inventory import Inventory, get_full_name
 from meshkit.expose.planning.sites import ControllerSettings
 from meshkit.pods.inside.log import log_bug
@@ -54,6 +54,8 @@ def admit(settings: ControllerSettings, found: Inventory, known: Entries) -> Adm
             refusals[name] = error
             if error.ends_export:
                 entries.pop(name, None)
+            elif name in entries:
+                entries[name] = refresh(settings, entries[name], export, services[name], found)
         except Exception as error:  # noqa: BLE001 - one export must not stop the others
             log_bug("export", error)
             refusals[name] = RefusedError("Failed", "meshkit has a bug; ask the operator for the controller's log")

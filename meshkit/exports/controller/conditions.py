@@ -44,6 +44,7 @@ def list_conditions(
         failure = "this cluster gets no calls, because of a conflict"
     elif not merged.exposure.callers:
         failure = f"{CLUSTERS_ANNOTATION} admits none of these clusters: {', '.join(settings.clusters)}"
+    failure = failure or own.describe_gap()
     text = failure or _describe_names(merged.exposure, here)
     yield Condition("Ready", is_true=not failure, reason="Failed" if failure else "Exported", message=text)
     yield _join("Conflict", list(merged.conflicts.items()), otherwise="NoConflicts")
@@ -71,8 +72,6 @@ def create_status(export: Manifest, conditions: Sequence[Condition], now: float)
 
 def _describe_names(exposure: SharedExposure, here: str) -> str:
     members = [each for each in exposure.split() if each.member and here in each.datacenters]
-    if exposure.headless and not members:
-        return "the Service has no pods with its target ports yet"
     shown = members[0] if members else exposure
     names = f"{shown.import_name}.{SHARED_NAMESPACE}.svc"
     if exposure.zone != NONE:

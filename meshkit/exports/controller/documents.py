@@ -58,6 +58,15 @@ class Entry:
         """Return ``NAMESPACE/NAME``."""
         return f"{self.namespace}/{self.name}"
 
+    def describe_gap(self) -> str:
+        """Return why a port of a headless Service leads nowhere, or an empty string. Proxies can't notice that."""
+        if self.type != HEADLESS:
+            return ""
+        if not self.members:
+            return "the headless Service has no pods; start them, or correct its selector"
+        unknown = [port for port in self.ports if port.protocol == "TCP" and not port.target]
+        return f"no pod has the targetPort of port {unknown[0]}; correct its name" if unknown else ""
+
 
 Entries = Mapping[str, Sequence[Entry]]
 """The entries by cluster."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 
 from meshkit.exports.controller.documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
 from meshkit.exports.controller.inventory import PROPERTIES, Inventory
@@ -55,6 +57,10 @@ def create_entry(settings: ControllerSettings, export: Manifest, service: Manife
     _check_annotations(annotations)
     is_headless = services.is_headless(service)
     stateful_sets, slices = _find_pods(service, found) if is_headless else ([], [])
+    members = _list_members(stateful_sets, slices)
+    if len(members) > services.MAX_MEMBERS:
+        text = f"a headless Service can have {services.MAX_MEMBERS} pods; scale it down, or give it a cluster IP"
+        raise RefusedError("TooLarge", text)
     return Entry(
         cluster=settings.site.datacenter,
         namespace=namespace,
@@ -68,10 +74,23 @@ def create_entry(settings: ControllerSettings, export: Manifest, service: Manife
         properties={key: spec[key] for key in PROPERTIES if key in spec},
         labels=_read_labels(export),
         annotations=_read_metadata(export, "exportedAnnotations"),
-        members=_list_members(stateful_sets, slices),
+        members=members,
         allowed=_read_names(annotations, ALLOWED_ANNOTATION),
-        clusters=_read_names(annotations, CLUSTERS_ANNOTATION),
+        clusters=_read_clusters(settings, annotations),
     )
+
+
+def refresh(settings: ControllerSettings, entry: Entry, export: Manifest, service: Manifest, found: Inventory) -> Entry:
+    """Return the last valid entry of a refused export, with its current pods and without callers that were removed."""
+    annotations = export["metadata"].get("annotations") or {}
+    with suppress(RefusedError):
+        allowed = _read_names(annotations, ALLOWED_ANNOTATION)
+        entry = replace(entry, allowed=[name for name in entry.allowed if name in allowed])
+    with suppress(RefusedError):
+        entry = replace(entry, clusters=_read_clusters(settings, annotations) or entry.clusters)
+    current = _list_members(*_find_pods(service, found))
+    known_first = sorted(current, key=lambda name: name not in entry.members)
+    return replace(entry, members={name: current[name] for name in sorted(known_first[: len(entry.members)])})
 
 
 def _check_service(spec: Manifest) -> None:
@@ -106,6 +125,14 @@ def _read_names(annotations: Mapping[str, str], key: str) -> list[str]:
     names = sorted({each.strip() for each in annotations[key].split(",")})
     if len(names) > MAX_NAMES or not all(map(DNS_LABEL.fullmatch, names)):
         text = f"invalid annotation {key}; list 1 to {MAX_NAMES} names in lowercase, with commas and without patterns"
+        raise RefusedError("InvalidAnnotation", text)
+    return names
+
+
+def _read_clusters(settings: ControllerSettings, annotations: Mapping[str, str]) -> list[str]:
+    names = _read_names(annotations, CLUSTERS_ANNOTATION)
+    if names and set(names).isdisjoint(settings.clusters):
+        text = f"{CLUSTERS_ANNOTATION} names no cluster of the federation; use some of: {', '.join(settings.clusters)}"
         raise RefusedError("InvalidAnnotation", text)
     return names
 
@@ -168,7 +195,4 @@ def _list_members(stateful_sets: Sequence[Manifest], slices: Sequence[Manifest])
     for endpoint in (each for found in slices for each in found.get("endpoints") or ()):
         name = get_hostname(endpoint)
         members[name] = members.get(name) or get_value(endpoint, "conditions.ready") is not False
-    if len(members) > services.MAX_MEMBERS:
-        text = f"a headless Service can have {services.MAX_MEMBERS} pods; scale it down, or give it a cluster IP"
-        raise RefusedError("TooLarge", text)
     return {name: members[name] for name in sorted(members) if DNS_LABEL.fullmatch(name)}

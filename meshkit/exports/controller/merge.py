@@ -58,7 +58,7 @@ def _merge_service(entries: Sequence[Entry], clusters: Sequence[str], zone: str)
     serving = [each for each in alike if set(carried) & set(each.ports)]
     is_headless = oldest.type == HEADLESS
     parts = tuple(_list_members(serving, carried) if is_headless else _group_ports(serving, carried))
-    callers = [name for name in clusters if all(name in (each.clusters or clusters) for each in entries)]
+    callers = [name for name in clusters if all(name in (each.clusters or clusters) for each in serving)]
     exposure = SharedExposure(
         name=f"{oldest.name}{EXPORT_SEPARATOR}{oldest.namespace}",
         alias=oldest.name,

@@ -15,7 +15,6 @@ from meshkit.expose.pod.names import EXPORT_SEPARATOR
 from meshkit.expose.pod.view import Import
 from meshkit.kubernetes import Manifest, get_name, get_value
 from meshkit.model.shared_exposure import SHARED_NAMESPACE, expose_controllers
-from meshkit.pods.inside.errors import ProgramError
 
 IMPORT_FAILED = "ImportFailed"
 
@@ -36,15 +35,18 @@ class Plan:
     state: State
     services: Mapping[str, MergedService]
     refusals: Mapping[str, RefusedError]
+    is_held: bool = False
+    """Whether only the state may change, because the entries behind existing imports are lost."""
 
 
 def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, answers: Entries, now: float) -> Plan:
-    """Return the plan. A silent cluster keeps its stored entries. Raise ProgramError if those are lost."""
-    before = stored.state or State(listeners=Listeners({each["key"]: each["listen"] for each in stored.imports}))
+    """Return the plan. A silent cluster keeps its stored entries."""
+    before = stored.state or _recover_state(stored.imports)
     entries = {name: listed for name, listed in {**before.entries, **answers}.items() if name in settings.clusters}
     own = admission.admit(settings, found, entries)
     entries[settings.site.datacenter] = own.entries
-    _require_answers(settings, stored, entries)
+    if lost := list(_find_lost_answers(settings, stored, entries)):
+        return Plan(replace(before, entries=entries, problems=lost), services={}, refusals={}, is_held=True)
     merged = [
         *map(merge.describe_controller, expose_controllers(settings.clusters, settings.zone)),
         *merge.merge(entries, settings.clusters, settings.zone),
@@ -65,10 +67,17 @@ def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, 
     return Plan(State(entries, ports, sorted(imported), problems), services, own.refusals)
 
 
-def _require_answers(settings: ControllerSettings, stored: Stored, entries: Entries) -> None:
+def _recover_state(imports: Sequence[Import]) -> State:
+    ports = Listeners({each["key"]: each["listen"] for each in imports})
+    return State(listeners=ports, imported=sorted({each["exposure"] for each in imports}))
+
+
+def _find_lost_answers(settings: ControllerSettings, stored: Stored, entries: Entries) -> Iterator[Problem]:
     serving = {name for each in stored.imports if EXPORT_SEPARATOR in each["name"] for name in each["peers"]}
-    if unknown := [name for name in settings.clusters if name in serving and name not in entries]:
-        raise ProgramError(f"the stored exports of {', '.join(unknown)} are lost; nothing changes until they arrive")
+    lost = [name for name in settings.clusters if name in serving and name not in entries]
+    for each in expose_controllers(lost, settings.zone):
+        text = f"the stored exports of {each.datacenters[0]} are lost, so no import changes until they arrive again"
+        yield Problem(each.full_name, "AnswerLost", text, is_error=True)
 
 
 def _list_namespaces(settings: ControllerSettings, found: Inventory) -> set[str]:
@@ -94,12 +103,13 @@ def _localize(
 
 def _list_problems(own: admission.Admission, merged: Sequence[MergedService]) -> Iterator[Problem]:
     published = {each.full_name for each in own.entries}
+    for entry in own.entries:
+        if gap := entry.describe_gap():
+            yield Problem(entry.full_name, "NoMembers", gap, is_error=True)
     for name, error in own.refusals.items():
         yield Problem(name, error.reason, error.text, is_error=name not in published and error.reason != NOT_ALLOWED)
     for each in (each for each in merged if each.exposure.full_name in published):
         name = each.exposure.full_name
         yield from (Problem(name, reason, text, is_error=False) for reason, text in each.conflicts.items())
         if not each.exposure.callers:
-            yield Problem(
-                name, "NoClusters", "the export's annotation admits no cluster of the federation", is_error=True
-            )
+            yield Problem(name, "NoClusters", "no cluster is in the annotations of all exports", is_error=True)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 from typing import Any
 
 from meshkit.exports.controller import conditions, documents, plans
@@ -58,6 +59,8 @@ class Reconciler:
         writer.apply(documents.create_state_object(state), old_state)
         here = settings.site.datacenter
         self._publish(here, state.entries[here])
+        if plan.is_held:
+            return
 
         exposures = [each.exposure for each in plan.services.values()]
         writer.apply(objects.create_policy(settings.site, exposures), old_policy)
@@ -76,9 +79,13 @@ class Reconciler:
         self.failures = importer.failures
 
     def _list_problems(self, known: Sequence[Problem]) -> list[Problem]:
+        """Return the first problems of each namespace, starting with the controllers', so that no team hides others."""
         failed = (Problem(name, plans.IMPORT_FAILED, text, is_error=True) for name, text in self.failures.items())
-        errors_first = sorted((*known, *failed), key=lambda each: (not each.is_error, each))
-        return [replace(each, text=each.text[:MAX_TEXT]) for each in errors_first[:MAX_PROBLEMS]]
+        by_namespace: dict[str, list[Problem]] = {SHARED_NAMESPACE: []}
+        for problem in sorted((*known, *failed), key=lambda each: (not each.is_error, each)):
+            by_namespace.setdefault(problem.export.partition("/")[0], []).append(problem)
+        in_turns = [each for turn in zip_longest(*by_namespace.values()) for each in turn if each]
+        return [replace(each, text=each.text[:MAX_TEXT]) for each in in_turns[:MAX_PROBLEMS]]
 
 
 def _parse(config_map: Manifest | None) -> dict[str, Any]:

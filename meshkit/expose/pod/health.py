@@ -129,8 +129,8 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
         if text := view.leaf.get(key):
             time = datetime.fromisoformat(text).timestamp()
             yield f"meshkit_proxy_certificate_not_{name}_timestamp_seconds", (), time
-    for exposure, reason in view.config.get("problems", ()):
-        yield "meshkit_export_problem", (("exposure", exposure), ("reason", reason)), 1
+    for exposure, kind in view.config.get("problems", ()):
+        yield "meshkit_export_problem", (("exposure", exposure), ("kind", kind)), 1
     for each in view.headless_services:
         missing = view.list_hostnames(each["service"]) - set(each["members"])
         yield "meshkit_exposure_missing_members", (("exposure", each["exposure"]),), len(missing)

@@ -47,6 +47,7 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
     ]
     merged = [_keep_cluster_facts(dc, before.get(dc.name, dc)) for dc in merged]
     merged = [_keep_version(dc, before.get(dc.name, known.primary), known) for dc in merged]
+    merged = [_keep_export_namespaces(dc, before.get(dc.name, known.primary)) for dc in merged]
     merged += find_unnamed(named, known)
     _refuse_datacenter_changes(merged, before)
     primary = known.primary.name
@@ -106,6 +107,11 @@ def _keep_cluster_facts(dc: Datacenter, before: Datacenter) -> Datacenter:
         platform=dc.platform or before.platform,
         load_balancer=dc.load_balancer or before.load_balancer,
     )
+
+
+def _keep_export_namespaces(dc: Datacenter, like: Datacenter) -> Datacenter:
+    """Return a datacenter that admits more namespaces to ServiceExports only if the user has asked for that."""
+    return replace(dc, export_namespaces=dc.export_namespaces or like.export_namespaces)
 
 
 def _keep_chosen_values(values: Mapping[str, Any], before: Datacenter) -> Mapping[str, Any]:

@@ -56,10 +56,6 @@ class ApiClient:
         name = path.partition("?")[0].rpartition("/")[2]
         raise StatusError(f"{method} {name}: HTTP {response.status} {message}", response.status)
 
-    def apply(self, path: str, item: Object, manager: str) -> Object:
-        """Create or update an object with a server-side apply. Raise like ``request``."""
-        return self.request("PATCH", f"{path}?fieldManager={manager}&force=true", item, patch=APPLY)
-
     def get_object(self, api: str, resource: str, name: str) -> Object:
         """Return an object of the pod's namespace. Raise like ``request``."""
         return self.request("GET", self._create_path(api, f"{resource}/{name}"))

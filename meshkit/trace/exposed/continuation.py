@@ -13,6 +13,7 @@ from meshkit.expose.pod.names import PROXY
 from meshkit.kubernetes import kubectl
 from meshkit.trace.cause import Finding
 from meshkit.trace.exposed.causes.access import CAUSES, CONTINUES
+from meshkit.trace.exposed.causes.route import NOT_EXPOSED
 from meshkit.trace.hops import Hop
 from meshkit.trace.result import Diagnosis, HopResult, PathService
 
@@ -111,6 +112,8 @@ def _list_findings(diagnosis: Diagnosis) -> list[Finding]:
 
 def _is_explained_by_exposure(near: Diagnosis, far: Diagnosis) -> bool:
     """Return whether the exposure's verdict and cause count for the whole path."""
+    if near.verdict == "broken" and far.cause and far.cause.code == NOT_EXPOSED:
+        return True  # the first trace would advise to open a port of the proxies, which can get another owner
     if far.verdict == "broken":
         is_blocked = near.cause and near.cause.hop in BEFORE and near.cause.severity == "error"
         is_unresolved = near.first_broken == "dns" and far.cause and far.cause.code == "import_missing"

@@ -14,13 +14,14 @@ from meshkit.trace.cause import Causes, Detection, Detections
 from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
 
 HEAL = "restore the objects of the Service's release: {heal}"
+NOT_EXPOSED = "caller_not_exposed"
 REPAIR_ZONE = "restore the DNS server for exported Services, and the forwarding of its zone: meshkit federate"
 
 CAUSES = Causes[ExposedEvidence]("lookup")
 
 
 @CAUSES.add(
-    "caller_not_exposed",
+    NOT_EXPOSED,
     "the Service is not exposed to the source's namespace",
     symptom="the name doesn't resolve in the source's namespace",
     evidence="the namespace is not among the exposure's callers",

@@ -87,7 +87,6 @@ def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportNa
     name = f"{wanted.namespace}/{wanted.name}"
     for datacenter, state in reading.states.items():
         reasons = [each.text for each in state.problems if each.export == name]
-        reasons += ["its Service has no pods" for each in state.entries.get(datacenter, ()) if each.full_name == name]
         if reasons:
             command = kubectl(context.get_cluster(datacenter).context, wanted.namespace)
             hint = f"show its conditions: {command} describe serviceexport {wanted.name}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from time import monotonic
@@ -11,10 +12,10 @@ from typing import Any
 
 from meshkit.backends.base.kube import Ref
 from meshkit.consul.config_entries import INTENTIONS
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.errors import ForbiddenError, MeshkitError, UsageError
 from meshkit.exports.controller.inventory import get_full_name
 from meshkit.expose import headless, isolation, member_records, proxy_config, proxy_status
-from meshkit.expose.pod.names import PROXY, REFUSAL
+from meshkit.expose.pod.names import IMPORT_LABEL, PROXY, REFUSAL
 from meshkit.expose.pod.status import ProxyStatus
 from meshkit.expose.pod.view import Json, View
 from meshkit.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
@@ -64,7 +65,8 @@ def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxie
 def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxies:
     dc = context.get_cluster(place.datacenter)
     config = proxy_config.create_config(context.federation, dc, place)
-    empty = Proxies(place, dc.context, config, primary=context.federation.primary.name)
+    primary = next((each.name for each in context.clusters if each.primary), "the primary")  # it may have no context
+    empty = Proxies(place, dc.context, config, primary=primary)
     calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
     calls["nodes"] = partial(shared.lost_nodes, dc.name)
     if empty.config["exports"] or context.federation.is_shared(place):
@@ -131,11 +133,11 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
 
 def _read_services(context: Context, place: Place) -> dict[str, Manifest]:
     kube = context.kube[place.datacenter]
-    if not context.federation.is_shared(place):
-        return {get_name(each): each for each in kube.list("Service", place.namespace)}
-    listed = kube.list("Service")
-    own = {get_name(each): each for each in listed if each["metadata"]["namespace"] == place.namespace}
-    return own | {get_full_name(each): each for each in listed}
+    found = {get_name(each): each for each in kube.list("Service", place.namespace)}
+    if context.federation.is_shared(place):
+        with suppress(ForbiddenError):  # the proxies' own reports need no rights in other namespaces
+            found |= {get_full_name(each): each for each in kube.list("Service", selector=f"!{IMPORT_LABEL}")}
+    return found
 
 
 def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
