@@ -204,7 +204,7 @@ def test_outages_reach_status_metrics_and_trace(team, exporting):
     with team.without_controller(team.far):
         wait_for_problem(exporting, "application_no_pods", f"the controller in {team.far} is not ready")
         team.wait_for_answer(BACKEND, team.far)
-    team.lab.kubectl(team.near, "-n", SHARED_NAMESPACE, "delete", "service", "meshkit-exports-dns")
+    team.lab.kubectl(team.near, "-n", SHARED_NAMESPACE, "delete", "deployment", "meshkit-exports-dns")
     try:
         assert "meshkit federate" in wait_for_problem(exporting, "import_unreachable", BACKEND)["fix"]
     finally:

@@ -68,7 +68,7 @@ def _test_tunnel(port: Import, connection: socket.socket) -> Json:
     began = time.monotonic()
     with closing(HTTPConnection("127.0.0.1", TUNNEL_PORT, timeout=REQUEST_S)) as tunnel:
         tunnel.response_class = TunnelResponse
-        tunnel.request("CONNECT", f"{port['name']}:{port['port']}", headers={SERVICE_HEADER: port["key"]})
+        tunnel.request("CONNECT", f"{port['hostname']}:{port['port']}", headers={SERVICE_HEADER: port["key"]})
         with tunnel.sock.dup() as tunneled, tunnel.getresponse() as response:
             answer = _describe(response.status, response.getheader(ERROR_HEADER, ""), began)
             if answer["error"]:
