@@ -27,7 +27,7 @@ Paths = Sequence[ExposedEvidence]
 
 def list_services(context: Context) -> tuple[ExposedService, ...]:
     """Return all exposures and exported Services."""
-    context = reader.add_exports(context)
+    context = reader.add_exports(context, with_problems=True)
     copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
     for error in copies.errors.values():
         context.observe(Note(f"can't read the proxies: {error.message}"))

@@ -26,6 +26,7 @@ from meshkit.fleet.cluster import PlainCluster
 from meshkit.model.federation import Federation
 from meshkit.pods.images import DEFAULT_IMAGE
 from meshkit.runtime import invocation
+from meshkit.trace.exposed.collect.exports import FULL_NAME
 from meshkit.trace.exposed.collect.ports import find_exported, has_kubernetes_form, is_exposure, may_be_export
 from meshkit.trace.plain import short_forms
 from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, Via
@@ -113,6 +114,8 @@ def trace_any(  # noqa: PLR0913 - the options of the command
     caller: Caller, source: str, destination: str, choice: FederationChoice, options: TraceOptions, *, by_name: bool
 ) -> Diagnosis:
     """Trace through a federation if the arguments name its services or one of its exposures, and else without."""
+    if source.count("/") == 1 and FULL_NAME.fullmatch(destination):  # an exported Service, as its callers name it
+        destination = f"{source}/{destination}"
     is_url = "://" in destination
     has_port = ":" in destination
     is_host = is_url or ("/" not in destination and (has_port or source.count("/") > 1))

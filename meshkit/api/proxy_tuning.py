@@ -8,6 +8,7 @@ from dataclasses import replace
 from meshkit.api.results import NamespaceProxies
 from meshkit.config import proxy_settings
 from meshkit.errors import UsageError
+from meshkit.exports import reader
 from meshkit.expose import exposures
 from meshkit.expose.proxy_config import find_places
 from meshkit.federation.context import Context, find_datacenter
@@ -58,12 +59,12 @@ def find_changed(before: Federation, after: Federation) -> list[Place]:
 
 def list_settings(context: Context, namespaces: Sequence[str]) -> tuple[NamespaceProxies, ...]:
     """Return the settings of these namespaces, or of all that have proxies or settings."""
-    federation = context.federation
+    federation = reader.add_exports(context).federation
     places = {parse_place(context, text) for text in namespaces}
     places = places or {*find_places(federation.all_exposures), *(each.place for each in federation.proxies)}
 
     def describe(settings: ProxySettings) -> NamespaceProxies:
-        used = (each for each in federation.exposures if settings.place in (*each.servers, *each.callers))
+        used = (each for each in federation.services if settings.place in (*each.servers, *each.callers))
         return NamespaceProxies(
             str(settings.place),
             tuple(exposures.get_label(federation, each) for each in used),

@@ -53,11 +53,15 @@ def read(context: Context, datacenters: Iterable[Datacenter] | None = None) -> R
     return Reading(*call_all(calls, shared_state.TIMEOUT_S))
 
 
-def add_exports(context: Context) -> Context:
+def add_exports(context: Context, *, with_problems: bool = False) -> Context:
     """Return a context whose federation has the exported Services. Report the clusters that can't be read."""
     reading = read(context)
     for name, error in reading.errors.items():
         context.observe(Note(f"can't read the imports of ServiceExports: {error.text}", name))
+    if with_problems:
+        for name, state in reading.states.items():
+            for each in state.problems:
+                context.observe(Note(f"export {each.export}: {each.text}", name))
     return reading.add_to(context)
 
 

@@ -104,5 +104,5 @@ def _run_checks(observation: Observation) -> Iterator[Checked]:
     """Yield the results of the checks. Leave out those of exposures, whose issues the report lists one by one."""
     codes = {check.code: check.codes for check in select_checks(observation)}
     for result in evaluate(observation).checks:
-        if result.category != exposures.CATEGORY:
+        if result.category != exposures.CATEGORY or result.code == exposures.EXPORT_PROBLEM:
             yield Checked(result, codes[result.code])

@@ -17,6 +17,7 @@ from meshkit.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 
 CATEGORY = "exposures"
+EXPORT_PROBLEM = "export_problem"
 DEEP = "list the causes and their fixes: meshkit check --deep"
 OF_PROXIES = frozenset(cause.code for cause in PROXY_CAUSES)
 OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity != "note") - OF_PROXIES
@@ -48,7 +49,7 @@ def _find_export_problems(observation: Observation) -> Iterator[Violation]:
             yield Violation(dc.name, text, hint=error.hint, verdict="skip")
         for each in reading.states.get(dc.name, State()).problems:
             verdict: Verdict = "fail" if each.is_error else "warn"
-            text = f"{dc.name}: {each.export}: {each.text}"
+            text = f"{each.text} ({dc.name}/{each.export})"
             yield Violation(
                 dc.name, text, hint=_create_export_hint(dc.context, each), verdict=verdict, subject=each.export
             )
@@ -94,7 +95,7 @@ CHECKS = (
         applies=_has_exposures,
     ),
     Check[Observation](
-        code="export_problem",
+        code=EXPORT_PROBLEM,
         category=CATEGORY,
         fact="all ServiceExports are valid, agree with each other and reach all clusters",
         hint="show the conditions of the exports: kubectl describe serviceexports --all-namespaces",

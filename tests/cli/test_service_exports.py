@@ -152,6 +152,8 @@ def test_list_and_status_cover_exports(on, run):
     on.states.clear()
     on.clusters["eks"].remove(Ref("Service", "backend", "shop"))
     assert "has no Service backend" in run("status", 1).out
+    assert "has no Service backend" in run("check --deep", 1).out
+    assert "has no Service backend" in run("expose list").err
     assert "has no Service backend" in run("trace aks/shop eks/shop/backend", 1).err
 
 
@@ -182,3 +184,13 @@ def test_cluster_without_exports_can_be_drained_for_later_ones(on, run):
     for command, drained in (("drain", {"*": ["aks"]}), ("undrain", {})):
         run(f"{command} aks")
         assert on.read("eks", SHARED_NAMESPACE, RULES)["drained"] == drained
+
+
+def test_trace_reports_blocked_namespace_and_cluster_without_calls(on, run, meshkit):
+    spec = {"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]}
+    on.clusters["aks"].put({"kind": "NetworkPolicy", "metadata": {"name": "local", "namespace": "shop"}, "spec": spec})
+    found = json.loads(meshkit("trace", "aks/shop", "backend.shop.svc.clusterset.local", "-o", "json").out)
+    assert found["cause"]["code"] == "caller_egress_denied"
+    assert "aks doesn't export" in run("trace eks/shop aks/shop/backend", 2).err
+    on.export("aks", ports=[HTTP | {"port": 81}])
+    assert "gets no calls" in run("trace eks/shop aks/shop/backend", 1).err

@@ -66,6 +66,7 @@ def test_lab_has_image_of_dns_server():
         ({"ports": create_ports(600)}, "TooLarge", True),
         ({"annotations": {"meshkit.dev/cluster": "eks"}}, "InvalidAnnotation", True),
         ({"annotations": {"meshkit.dev/clusters": "ask"}}, "InvalidAnnotation", True),
+        ({"annotations": {"meshkit.io/clusters": "eks"}}, "InvalidAnnotation", True),
         ({"annotations": {"meshkit.dev/clusters": ""}}, "InvalidAnnotation", True),
         ({"annotations": {"meshkit.dev/allow-namespaces": "*"}}, "InvalidAnnotation", True),
         ({"export": {"exportedLabels": {"a": "b c"}}}, "InvalidMetadata", True),

@@ -115,7 +115,7 @@ def _check_annotations(annotations: Mapping[str, str]) -> None:
     """Refuse a mistyped key, which would otherwise open the Service to all clusters."""
     known = (ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION)
     for key in annotations:
-        if key.startswith(OWN_PREFIX) and key not in known:
+        if key.lower().startswith("meshkit") and key not in known:
             raise RefusedError("InvalidAnnotation", f"unknown annotation {key}; use {' or '.join(known)}")
 
 

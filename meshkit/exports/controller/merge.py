@@ -116,6 +116,7 @@ def _find_conflicts(entries: Sequence[Entry], ports: Sequence[Port]) -> Iterator
             )
         elif lost := [port for port in other.ports if port not in ports]:
             text = f"port {lost[0]} in {other.cluster} gets no calls, because an older port has its name or number"
+            text += f"; make the Services in {pair} equal"
             yield "PortConflict", text
         elif set(other.ports) != set(oldest.ports):
             yield "PortConflict", f"{pair} have different ports, so each port leads only to the clusters that have it"

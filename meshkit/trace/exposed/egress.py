@@ -6,23 +6,24 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.backends.base.kube import Manifest
 from meshkit.expose.proxy_objects import POD_LABELS
-from meshkit.kubernetes import is_selected
+from meshkit.kubernetes import get_name, is_selected
 
 
 def find_blocking(
-    policies: Sequence[Manifest], labels: Mapping[str, str], port: int, *, is_local: bool = True
+    policies: Sequence[Manifest], labels: Mapping[str, str] | None, port: int, *, is_local: bool = True
 ) -> list[str]:
     """Return the egress policies of pods with these labels, unless a rule may allow the proxies' port.
 
     Assume that address blocks and namespace selectors match. ``is_local`` proxies are in the pods' own namespace.
+    Without labels, return policies only if no pod of the namespace can pass.
     """
-    limiting = {
-        each["metadata"]["name"]: each["spec"].get("egress") or ()
-        for each in policies
-        if "Egress" in each["spec"].get("policyTypes", ()) and is_selected(each["spec"].get("podSelector"), labels)
-    }
-    rules = (rule for listed in limiting.values() for rule in listed)
-    return [] if any(_can_allow(rule, port, is_local=is_local) for rule in rules) else sorted(limiting)
+    specs = {get_name(each): each["spec"] for each in policies if "Egress" in each["spec"].get("policyTypes", ())}
+    if labels is not None:
+        specs = {name: spec for name, spec in specs.items() if is_selected(spec.get("podSelector"), labels)}
+    elif all(spec.get("podSelector") for spec in specs.values()):
+        return []
+    rules = (rule for spec in specs.values() for rule in spec.get("egress") or ())
+    return [] if any(_can_allow(rule, port, is_local=is_local) for rule in rules) else sorted(specs)
 
 
 def _can_allow(rule: Manifest, port: int, *, is_local: bool) -> bool:

@@ -108,7 +108,8 @@ def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
     elif exposure.is_shared and exposure.member:
         yield Detection(f"member {exposure.pod_hostname} of Service {name} in {evidence.path.home} is not ready")
     elif side.error or exposure.is_shared:  # an export follows the other changes of its Service
-        yield Detection(f"Service {name} in {evidence.path.home} has no ready pods")
+        fix = "find out why: {trace}" if exposure.is_shared and not evidence.answer else ""
+        yield Detection(f"Service {name} in {evidence.path.home} has no ready pods", fix=fix)
     elif name not in side.services:
         fix = "apply the Service's manifest or chart again. List the remaining Services with: {kubectl} get services"
         yield Detection(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)

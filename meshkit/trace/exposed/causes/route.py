@@ -15,6 +15,7 @@ from meshkit.trace.exposed.evidence import CONNECTED, ExposedEvidence
 
 HEAL = "restore the objects of the Service's release: {heal}"
 NOT_EXPOSED = "caller_not_exposed"
+ALLOW_SHARED = "allow egress to namespace meshkit-system, without ports: {kubectl_origin} describe networkpolicies"
 REPAIR_ZONE = "restore the DNS server for exported Services, and the forwarding of its zone: meshkit federate"
 
 CAUSES = Causes[ExposedEvidence]("lookup")
@@ -188,9 +189,12 @@ def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
 )
 def _detect_egress(evidence: ExposedEvidence) -> Detections:
     if evidence.blocking:
+        client = evidence.path.workload or "any pod"
+        fix = ALLOW_SHARED if evidence.path.exposure.is_shared else ""
         yield Detection(
-            f"no rule of NetworkPolicy {', '.join(evidence.blocking)} lets {evidence.path.workload} connect to port "
-            f"{evidence.path.port.proxy_port} of pods with the label meshkit.dev/proxy=true"
+            f"no rule of NetworkPolicy {', '.join(evidence.blocking)} lets {client} connect to port "
+            f"{evidence.path.port.proxy_port} of pods with the label meshkit.dev/proxy=true",
+            fix=fix,
         )
 
 

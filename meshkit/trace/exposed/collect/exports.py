@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from meshkit.backends.base.kube import Ref
 from meshkit.errors import MeshkitError, UsageError
 from meshkit.exports import reader
+from meshkit.exports.controller.documents import State
 from meshkit.expose import members, proxy_config
 from meshkit.federation.context import Context, find_datacenter
 from meshkit.kubernetes import kubectl
@@ -44,13 +46,13 @@ class ExportName:
 
 
 def find_paths(context: Context, origin: Place, wanted: ExportName, workload: str = "") -> list[ExposedPath]:
-    """Return the paths to the named cluster if it serves the export, and else to all. Raise MeshkitError."""
+    """Return the paths to the named cluster. The origin's own cluster stands for all. Raise MeshkitError."""
     datacenter = find_datacenter(context, wanted.datacenter).name
     reading = reader.read(context)
     exported = (*reading.list_exports(context.federation.zone), *context.federation.controllers)
     parts = [part for each in exported for part in each.split() if wanted.is_for(part)]
     if not parts:
-        _explain_absence(context, reading, wanted)
+        _explain_absence(context, reading, wanted, reading.states)
         return []
     if origin.datacenter in reading.errors:
         raise reading.errors[origin.datacenter]
@@ -65,9 +67,13 @@ def find_paths(context: Context, origin: Place, wanted: ExportName, workload: st
         for port in part.ports
         for server in part.servers
     ]
-    if datacenter == origin.datacenter:  # the import stands for all clusters
+    if datacenter == origin.datacenter:
         return paths
-    return [each for each in paths if each.server.datacenter == datacenter] or paths
+    if served := [each for each in paths if each.server.datacenter == datacenter]:
+        return served
+    _explain_absence(context, reading, wanted, [datacenter])
+    hint = f"name a cluster that serves it: meshkit trace {origin} {paths[0].home}/{parts[0].dns_name}"
+    raise UsageError(f"{datacenter} doesn't export {parts[0].dns_name}", hint)
 
 
 def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:
@@ -82,10 +88,11 @@ def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Ex
     raise UsageError(text, f"leave out the member: meshkit trace {origin} {names[0]}")
 
 
-def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportName) -> None:
-    """Raise MeshkitError if a controller has refused the export, or if a headless one has no members."""
+def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportName, datacenters: Iterable[str]) -> None:
+    """Raise MeshkitError if one of these datacenters reports a problem of the export."""
     name = f"{wanted.namespace}/{wanted.name}"
-    for datacenter, state in reading.states.items():
+    for datacenter in datacenters:
+        state = reading.states.get(datacenter, State())
         reasons = [each.text for each in state.problems if each.export == name]
         if reasons:
             command = kubectl(context.get_cluster(datacenter).context, wanted.namespace)

@@ -108,15 +108,16 @@ def _read(context: Context, paths: Sequence[ExposedPath]) -> Paths:
 def _check_workload(context: Context, found: Paths) -> Paths:
     origin = found[0].path.origin
     workload = found[0].path.workload
-    if not workload or found[0].source.error:
+    # Shared proxies send the test request from their own namespace, so it passes none of the caller's policies.
+    if not (workload or found[0].path.exposure.is_shared) or found[0].source.error:
         return found
     try:
-        labels = namespaces.read_labels(context, origin, workload)
+        labels = namespaces.read_labels(context, origin, workload) if workload else None
         policies = context.kube[origin.datacenter].list("NetworkPolicy", origin.namespace)
     except UsageError:
         raise
     except MeshkitError as error:
-        return [_add_error(each, f"NetworkPolicies of {workload}", error) for each in found]
+        return [_add_error(each, f"NetworkPolicies of {workload or origin}", error) for each in found]
     find = partial(egress.find_blocking, policies, labels, is_local=origin == found[0].path.caller)
     return [replace(each, blocking=find(each.path.port.proxy_port)) for each in found]
 

@@ -53,6 +53,8 @@ def explain_import(subject: Subject) -> Conclusion | None:
 def allow_egress(subject: Subject) -> Conclusion | None:
     """Return the NetworkPolicy that lets the calling workload reach the proxies."""
     path = subject.evidence.path
+    if path.exposure.is_shared:  # the port differs between clusters, and changes with a re-created export
+        return None
     labels = namespaces.read_labels(subject.context, path.origin, path.workload)
     client = Party("", {"metadata": {"name": path.workload, "namespace": path.origin.namespace, "labels": labels}})
     selectors = [{"matchLabels": POD_LABELS}]
