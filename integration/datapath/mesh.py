@@ -212,6 +212,8 @@ class Link:
 class Mesh(ExitStack):
     """The proxies of the caller and of the serving datacenters. ``code`` has other code for some datacenters."""
 
+    caller_place = CALLER
+
     def __init__(self, folder, servers=("eks",), code=None, callers=(CALLER,), **limits):
         super().__init__()
         self.exposures = {}
@@ -223,7 +225,7 @@ class Mesh(ExitStack):
         self.authority = Authority()
         self.pods, self.links = {}, {}
         self._folder = folder
-        self._places = [*callers, *(Place(name, NAMESPACE) for name in servers)]
+        self._places = [*callers, *(replace(self.caller_place, datacenter=name) for name in servers)]
         self._callers = tuple(callers)
         self._code = code or {}
         self._targets = {}
@@ -240,10 +242,10 @@ class Mesh(ExitStack):
 
     @property
     def caller(self):
-        return self.pods[CALLER]
+        return self.pods[self.caller_place]
 
     def server(self, datacenter="eks"):
-        return self.pods[Place(datacenter, NAMESPACE)]
+        return self.pods[replace(self.caller_place, datacenter=datacenter)]
 
     def expose(self, name, protocol, options=None, state="ready", **targets):
         """Expose the port of a server in each datacenter. Return the caller's port. ``options`` are of Exposure."""
@@ -257,7 +259,7 @@ class Mesh(ExitStack):
             callers=(CALLER,),
             ports=(ExposedPort("", port, protocol, port),),
         )
-        self.exposures[name] = replace(exposure, **options or {})
+        self.exposures[name] = self._adapt(replace(exposure, **options or {}))
         self.apply()
         self.wait_for_states(name, **dict.fromkeys(targets, state))
         return port
@@ -304,7 +306,11 @@ class Mesh(ExitStack):
     def count(self, name, pod=None, datacenter="eks"):
         """Return the counters of an exposure that ``meshkit traffic`` reads from a pod (default: the caller)."""
         flows = (pod or self.caller).read("/traffic")["flows"]
-        return next(each for each in flows if (each["service"], each["to"]) == (name, datacenter))
+        service = self.exposures[name].name if name in self.exposures else name
+        return next(each for each in flows if (each["service"], each["to"]) == (service, datacenter))
+
+    def _adapt(self, exposure):
+        return exposure
 
     def _start(self, place):
         code = self._code.get(place.datacenter, Path(proxy_config.__file__).parents[2])
@@ -337,7 +343,7 @@ class Mesh(ExitStack):
                 peer.update(host="127.0.0.1", port=self.links[peer["datacenter"]].port)
         for port in config["imports"]:
             port["hostname"] = "127.0.0.1"
-            if place != CALLER:
+            if place != self.caller_place:
                 port["listen"] = self.get_port(place, port["name"])
         return config | {"limits": self.limits}
 
@@ -353,7 +359,10 @@ class Mesh(ExitStack):
         ports[PROXY] = [{"name": "mesh" if self.has_old_pods else NEW_PORT_NAME, "port": 1}]
         for name, each in ports.items():
             yield {
-                "metadata": {"labels": {"kubernetes.io/service-name": name}},
+                "metadata": {
+                    "namespace": place.namespace if name == PROXY else NAMESPACE,
+                    "labels": {"kubernetes.io/service-name": name},
+                },
                 "addressType": "IPv4",
                 "ports": each,
                 "endpoints": [{"addresses": ["127.0.0.1"], "hostname": f"{name}-0"}],

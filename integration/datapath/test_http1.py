@@ -39,9 +39,11 @@ class Paths(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def paths(mesh):
+def paths(each_mesh):
     with closing(Server()) as server:
-        yield Paths(server, mesh.expose("web", "http", eks=server.port), mesh.expose("raw", "tcp", eks=server.port))
+        yield Paths(
+            server, each_mesh.expose("web", "http", eks=server.port), each_mesh.expose("raw", "tcp", eks=server.port)
+        )
 
 
 def echo_line(peer):

@@ -97,9 +97,9 @@ class Paths(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def paths(mesh):
+def paths(each_mesh):
     with closing(Http2Server()) as server:
-        yield Paths(server, *(mesh.expose(each, each, eks=server.port) for each in ("http2", "grpc", "tcp")))
+        yield Paths(server, *(each_mesh.expose(each, each, eks=server.port) for each in ("http2", "grpc", "tcp")))
 
 
 def ask(*parts):

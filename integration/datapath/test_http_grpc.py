@@ -12,10 +12,10 @@ pytestmark = pytest.mark.lab  # for its etcd
 
 
 @pytest.fixture(scope="module")
-def ports(mesh, tmp_path_factory):
+def ports(each_mesh, tmp_path_factory):
     """Yield the direct and the proxied port of etcd, which has the key ``large``."""
     with http_programs.run_etcd(tmp_path_factory.mktemp("etcd")) as port:
-        proxied = mesh.expose("etcd", "grpc", eks=port)
+        proxied = each_mesh.expose("etcd", "grpc", eks=port)
         assert get_status(call(proxied, "KV/Put", field(1, b"large") + field(2, MEGABYTE))) == "0"
         yield port, proxied
 

@@ -65,13 +65,13 @@ def nginx(site):
 
 
 @pytest.fixture(scope="module", params=ROUTES)
-def urls(request, mesh, nginx):
+def urls(request, each_mesh, nginx):
     """Yield the direct and the exposed URL of nginx."""
     scheme, protocol = ROUTES[request.param]
     # nginx and curl close without waiting for the peer's close_notify, so each download or upload can end with a reset.
     resets = len(SIZES_MB) + 2 if scheme == "https" else 0
     with expose(
-        mesh, f"nginx-{request.param}", protocol, nginx[scheme], client_resets=resets, server_resets=resets
+        each_mesh, f"nginx-{request.param}", protocol, nginx[scheme], client_resets=resets, server_resets=resets
     ) as ports:
         yield [f"{scheme}://{HOST}:{port}" for port in ports]
 
@@ -111,11 +111,11 @@ def test_nginx_stores_whole_upload(site, urls, is_chunked):
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "http"])
-def test_python_http_server_download_is_whole(mesh, site, protocol):
+def test_python_http_server_download_is_whole(each_mesh, site, protocol):
     port = reserve_port()
     with (
         serve(port, sys.executable, "-m", "http.server", "--bind", HOST, port, cwd=site),
-        expose(mesh, f"python-{protocol}", protocol, port) as ports,
+        expose(each_mesh, f"python-{protocol}", protocol, port) as ports,
     ):
         assert_whole_downloads(site, [f"http://{HOST}:{each}" for each in ports], 20)
 
@@ -147,8 +147,8 @@ def event_server():
 
 
 @pytest.mark.parametrize("protocol", ["tcp", "http"])
-def test_server_sent_events_arrive_one_by_one(mesh, event_server, protocol):
-    with expose(mesh, f"events-{protocol}", protocol, event_server.server_port) as ports:
+def test_server_sent_events_arrive_one_by_one(each_mesh, event_server, protocol):
+    with expose(each_mesh, f"events-{protocol}", protocol, event_server.server_port) as ports:
         for port, path in product(ports, ("chunked", "until-close")):
             with start_client(*CURL, "--no-buffer", f"http://{HOST}:{port}/{path}") as curl:
                 for number in range(20):

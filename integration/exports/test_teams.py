@@ -4,10 +4,12 @@ import json
 import subprocess
 
 import pytest
+import yaml
 from bench.stateful_sets import create_members
 from exports.teams import BANK, CONTROLLER_USER, HTTP, REDIS, SHOP, create_export, create_service, get_host
 from federation.mesh import wait_for, writes
 from pasting.shell import paste
+from ui.test_lab import read_overview, serve
 
 from exports import teams
 from expose import apps, databases, test_streams
@@ -210,6 +212,33 @@ def test_outages_reach_status_metrics_and_trace(team, exporting):
     finally:
         exporting.meshkit("federate")
     exporting.wait_until_healthy()
+
+
+def test_page_follows_new_export_and_its_outage(team, exporting):
+    with serve(exporting) as address:
+        team.export(team.far, "backend")
+        wait_for(
+            lambda: "backend_shop" in json.dumps(found := read_overview(address)) and found["healthy"], "the export"
+        )
+        with team.unready(team.far):
+            wait_for(lambda: "has no ready pods" in json.dumps(read_overview(address)), "the problem")
+            assert not read_overview(address)["healthy"]
+
+
+def test_rendered_objects_change_nothing_for_gitops(team, exporting, tmp_path):
+    def read_versions():
+        names = ("configmap/meshkit-proxy", "networkpolicy/meshkit-proxy")
+        return team.lab.kubectl(team.near, "-n", SHARED_NAMESPACE, "get", *names, "-o", "jsonpath={..resourceVersion}")
+
+    team.export(team.far, "backend")
+    team.wait_for_answer(BACKEND, team.far)
+    before = read_versions()
+    exporting.meshkit("render", "--output-dir", str(tmp_path))
+    rendered = yaml.safe_load_all((tmp_path / team.near / "meshkit.yaml").read_text())
+    own = [each for each in rendered if "consul" not in each["metadata"].values()]
+    applied = team.lab.kubectl(team.near, "apply", "--server-side", "-f", "-", text=yaml.safe_dump_all(own))
+    assert "deployment.apps/meshkit-controller" in applied
+    assert read_versions() == before
 
 
 def test_ends_observe_what_they_do_on_a_direct_connection(team):

@@ -8,6 +8,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -36,12 +37,20 @@ def mesh(federated: Mesh) -> Iterator[Mesh]:
 
 @pytest.fixture
 def address(mesh: Mesh) -> Iterator[str]:
+    with serve(mesh) as printed:
+        yield printed
+
+
+@contextmanager
+def serve(mesh: Mesh) -> Iterator[str]:
     """Start ``meshkit ui`` and return the printed address."""
     command = [str(Path(sys.executable).with_name("meshkit")), "ui", "--no-open", "--port", "0"]
     with subprocess.Popen(command, env=mesh.lab.environment, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout
-        yield process.stdout.readline().strip()
-        process.terminate()
+        try:
+            yield process.stdout.readline().strip()
+        finally:
+            process.terminate()
 
 
 def read_overview(address: str) -> dict[str, Any]:

@@ -194,3 +194,9 @@ def test_trace_reports_blocked_namespace_and_cluster_without_calls(on, run, mesh
     assert "aks doesn't export" in run("trace eks/shop aks/shop/backend", 2).err
     on.export("aks", ports=[HTTP | {"port": 81}])
     assert "gets no calls" in run("trace eks/shop aks/shop/backend", 1).err
+
+
+def test_federation_of_gitops_gets_controllers(off, run):
+    run("federate --gitops --service-exports")
+    off.export("eks")
+    assert off.read_ports("aks")
