@@ -108,7 +108,7 @@ def expose(mesh, name, protocol, port, options=None, *, client_resets=0, server_
 
 def count_failures(mesh, name):
     """Return the errors and resets of each end."""
-    cut = [each for each in mesh.server().read("/traffic")["cut"] if each["service"] == name]
+    cut = [each for each in mesh.server().read("/traffic")["cut"] if each["service"] == mesh.exposures[name].name]
     ends = {"caller": [mesh.count(name)], "server": cut}
     return {end: tuple(sum(each[key] for each in found) for key in ("errors", "resets")) for end, found in ends.items()}
 

@@ -19,6 +19,10 @@ namespace: consul
 # Resolve names under .consul, such as web.service.aks.consul, in all pods.
 # dns: true
 
+# Let teams share their Services with ServiceExport objects, by default in all namespaces except those of the system.
+# serviceExports: true
+# exportNamespaces: [shop, team-*]
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {backend: nearest}
 
@@ -40,7 +44,7 @@ gatewayPort: 443
 # metrics: true
 
 # Datacenters by name (lowercase letters, digits, dashes), each with its kubeconfig context.
-# namespace, servers, metrics and all keys that begin with "gateway" can also be set for a single datacenter.
+# One datacenter can also set namespace, servers, metrics, exportNamespaces and all keys that begin with "gateway".
 datacenters:
   aks:
     context: aks
