@@ -23,6 +23,8 @@ pytestmark = [pytest.mark.lab, CUTS_LINKS]
 
 BACKEND = get_host("backend")
 EXPORTS_CRD = "customresourcedefinition.apiextensions.k8s.io/serviceexports.multicluster.x-k8s.io"
+KEPT = {EXPORTS_CRD, *(f"clusterrole.rbac.authorization.k8s.io/meshkit-exports-{name}" for name in ("view", "edit"))}
+"""What stays in a cluster that has ServiceExports."""
 
 
 class Killed(BaseException):
@@ -111,14 +113,14 @@ def test_secondaries_follow_without_primary_and_leave_ends_exports(team, exporti
 
     assert "shop/last" in exporting.meshkit("leave", third, "--yes").stderr
     assert not team.list_imports(team.far)
-    assert list_leftovers(lab, third) == {EXPORTS_CRD}
+    assert list_leftovers(lab, third) == KEPT
 
 
 def test_turning_off_keeps_exports_for_next_time(team, exporting):
     team.export(team.far, "backend")
     team.wait_for_answer(BACKEND, team.far)
     databases.run_block(team.lab, teams.TURN_OFF)
-    assert [list_leftovers(team.lab, each) for each in team.lab.names] == [set(), {EXPORTS_CRD}]
+    assert [list_leftovers(team.lab, each) for each in team.lab.names] == [set(), KEPT]
     assert not [each for each in exporting.intentions() if "meshkit-ns-" in each[0]]
     team.wait_for_condition(team.far, "backend", "Ready", "Pending")
     exporting.meshkit("federate", "--service-exports")
@@ -158,6 +160,7 @@ def test_destroy_keeps_objects_of_teams(installed_team, exporting):
     team.export(team.far, "backend")
     team.wait_for_answer(BACKEND, team.far)
     exporting.destroy()
-    assert [list_leftovers(team.lab, each) for each in team.lab.names] == [set(), {EXPORTS_CRD}]
+    assert [list_leftovers(team.lab, each) for each in team.lab.names] == [set(), KEPT]
     assert len(team.lab.get(team.far, "-n", SHOP, "serviceexports,services")["items"]) == 2
     team.lab.kubectl(team.far, "delete", EXPORTS_CRD)
+    wait_for(lambda: not list_leftovers(team.lab, team.far), "the end of the roles")

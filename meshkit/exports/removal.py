@@ -7,7 +7,7 @@ from functools import partial
 
 from meshkit.backends.base.kube import Kube, Manifest, Ref
 from meshkit.events import Note
-from meshkit.exports import definitions, workloads, zones
+from meshkit.exports import definitions, rights, workloads, zones
 from meshkit.exports.controller.conditions import Condition, create_status
 from meshkit.exports.manifests import COMPONENT, get_ref
 from meshkit.expose import proxies, proxy_index
@@ -23,6 +23,7 @@ from meshkit.model.deletions import Deletion
 from meshkit.model.exposure import NONE, Place
 from meshkit.model.federation import Datacenter
 from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.pods.specs import create_owner_reference
 
 TASK = "controllers"
 TURNED_OFF = Condition(
@@ -80,6 +81,7 @@ def remove(context: Context, dc: Datacenter) -> None:
     _delete_imports(kube)
     _reset_exports(kube)
     proxies.uninstall(context, Place(dc.name, SHARED_NAMESPACE))
+    _remove_roles_of_teams(kube)
     delete_objects(kube, objects)
     _delete_definitions(context, dc)
     if namespaces.delete_if_unused(context, dc.name, SHARED_NAMESPACE):
@@ -122,6 +124,17 @@ def _reset_exports(kube: Kube) -> None:
         for export in kube.list("ServiceExport"):
             status = create_status(export, [TURNED_OFF], now)
             kube.patch(get_ref(export | {"kind": "ServiceExport"}), {"status": status}, subresource="status")
+
+
+def _remove_roles_of_teams(kube: Kube) -> None:
+    """Delete the teams' rights. While they have exports to delete, let the rights end with the CRD instead."""
+    definition = kube.get(definitions.REFS["ServiceExport"])
+    if not definition or not kube.list_metadata("ServiceExport"):
+        delete_objects(kube, rights.create_for_teams())
+        return
+    for ref in map(get_ref, rights.create_for_teams()):
+        if kube.get(ref):
+            kube.patch(ref, {"metadata": {"ownerReferences": [create_owner_reference(definition)]}})
 
 
 def _list_own_definitions(kube: Kube) -> dict[str, Ref]:

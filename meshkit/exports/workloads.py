@@ -64,15 +64,15 @@ COREFILE = """\
 def create_all(federation: Federation, dc: Datacenter) -> Iterator[Manifest]:
     """Yield the objects that GitOps may own too. These exclude the CRDs, and all that the controller writes."""
     yield from create_controller(federation, dc)
+    yield from rights.create_for_teams()
     if federation.zone != NONE:
         yield from create_dns_server(federation, dc)
 
 
 def create_controller(federation: Federation, dc: Datacenter) -> Iterator[Manifest]:
-    """Yield the controller with all rights. Only the proxies can read its document."""
+    """Yield the controller with its rights and those of the proxies. Only the proxies can read its document."""
     yield from rights.create_for_controller()
     yield from rights.create_for_proxies()
-    yield from rights.create_for_teams()
     yield _create_policy(CONTROLLER, {"from": [{"podSelector": {"matchLabels": PROXY_LABELS}}]})
     program = create_object("ConfigMap", CONTROLLER, binaryData=PROGRAM.binary_data)
     yield program

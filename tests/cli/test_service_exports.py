@@ -66,7 +66,8 @@ def test_turning_off_needs_confirmation_and_keeps_exports(on, run):
     assert on.read_condition("eks", "Ready")["status"] == "False"
     for cluster in on.clusters.values():
         assert not cluster.find(Ref("Namespace", SHARED_NAMESPACE))
-        assert not cluster.every("ServiceImport") + cluster.every("ClusterRole")
+        assert not cluster.every("ServiceImport") + cluster.every("ClusterRoleBinding")
+    assert [len(each.every("ClusterRole")) for each in on.clusters.values()] == [0, 2]
     assert "controllers" not in run("federate").err
 
 
