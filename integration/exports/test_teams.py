@@ -236,7 +236,8 @@ def test_rendered_objects_change_nothing_for_gitops(team, exporting, tmp_path):
     exporting.meshkit("render", "--output-dir", str(tmp_path))
     rendered = yaml.safe_load_all((tmp_path / team.near / "meshkit.yaml").read_text())
     own = [each for each in rendered if "consul" not in each["metadata"].values()]
-    applied = team.lab.kubectl(team.near, "apply", "--server-side", "-f", "-", text=yaml.safe_dump_all(own))
+    like_flux = ("--server-side", "--force-conflicts")
+    applied = team.lab.kubectl(team.near, "apply", *like_flux, "-f", "-", text=yaml.safe_dump_all(own))
     assert "deployment.apps/meshkit-controller" in applied
     assert read_versions() == before
 
