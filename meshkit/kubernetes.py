@@ -153,6 +153,8 @@ def find_difference(wanted: Any, found: Any, path: str = "") -> str:
 
     Empty and missing fields are equal, because API servers may leave out empty fields.
     """
+    if wanted == found:
+        return ""
     if isinstance(wanted, Mapping):
         below = found if isinstance(found, Mapping) else {}
         inner = (find_difference(value, below.get(key), f"{path}.{key}") for key, value in wanted.items())
@@ -161,4 +163,4 @@ def find_difference(wanted: Any, found: Any, path: str = "") -> str:
         pairs = zip(wanted, found, strict=True)
         inner = (find_difference(mine, theirs, f"{path}.{number}") for number, (mine, theirs) in enumerate(pairs))
         return next(filter(None, inner), "")
-    return "" if wanted == found or (not wanted and not found) else path.lstrip(".")
+    return path.lstrip(".") if wanted or found else ""

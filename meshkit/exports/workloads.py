@@ -43,7 +43,7 @@ RESOURCES = {"requests": {"cpu": "20m", "memory": "64Mi"}, "limits": {"memory": 
 COREDNS = "coredns/coredns:1.14.1"
 DNS_PORT = 8053
 READY_PORT = 8181
-TTL_S = 2
+TTL_S = 1
 """How long caches keep an answer, also the one that a name doesn't exist yet."""
 
 COREFILE = """\

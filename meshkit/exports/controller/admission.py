@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass
 
 from meshkit.exports.controller.documents import Entries, Entry
 from meshkit.exports.controller.entries import RefusedError, create_entry, refresh
@@ -68,7 +68,7 @@ def estimate_bytes(entry: Entry, clusters: Sequence[str]) -> int:
     members = [f"{name}.{entry.cluster}." for name in entry.members] or [""]
     for_port = sum(PORT_BYTES + identities + NAME_COPIES * len(each + entry.full_name) for each in members)
     routed = for_port * sum(port.protocol == "TCP" for port in entry.ports)
-    stored = len(json.dumps(asdict(replace(entry, members={})))) + routed // 3
+    stored = len(json.dumps(vars(entry) | {"members": {}}, default=vars)) + routed // 3
     return max(routed, stored)
 
 

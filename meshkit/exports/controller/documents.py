@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from typing import Any
 
 from meshkit.expose.planning.objects import create_document
@@ -103,6 +103,11 @@ class State:
     problems: Sequence[Problem] = ()
 
 
+def to_json(value: object) -> Any:
+    """Return dataclasses as parsed JSON. This is several times as fast as ``asdict``, and each pass needs it."""
+    return json.loads(json.dumps(value, default=vars))
+
+
 def parse_entries(listed: Sequence[Mapping[str, Any]]) -> list[Entry]:
     """Create entries from parsed JSON. Raise an exception from DAMAGE."""
     return [Entry(**{**each, "ports": [Port(**port) for port in each["ports"]]}) for each in listed]
@@ -125,6 +130,6 @@ def parse_state(found: Manifest | None) -> State | None:
 
 def create_state_object(state: State) -> Manifest:
     """Return the ConfigMap that ``parse_state`` reads."""
-    found = create_document(PEERS, SHARED_NAMESPACE, asdict(state))
+    found = create_document(PEERS, SHARED_NAMESPACE, to_json(state))
     found["metadata"]["annotations"] = formats.EXPORTS.annotations
     return found

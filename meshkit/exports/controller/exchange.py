@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
 from http import HTTPStatus
 from typing import Any
 
 from meshkit.errors import MeshkitError
-from meshkit.exports.controller.documents import DAMAGE, Entry, parse_entries
+from meshkit.exports.controller.documents import DAMAGE, Entry, parse_entries, to_json
 from meshkit.expose.planning.sites import create_digest
 from meshkit.files import formats
 from meshkit.pods.inside import client
@@ -27,7 +26,7 @@ class Publisher:
 
     def publish(self, cluster: str, entries: Sequence[Entry]) -> None:
         """Replace the document."""
-        content = {"format": formats.EXPORTS.version, "cluster": cluster, "entries": list(map(asdict, entries))}
+        content = {"format": formats.EXPORTS.version, "cluster": cluster, "entries": to_json(entries)}
         self._document = content | {"tag": create_digest(content)}
 
     def get_page(self, query: Mapping[str, str]) -> Page:

@@ -124,6 +124,8 @@ class SharedState:
     def update_view(self, **changes: Unpack[ViewChanges]) -> None:
         """Replace fields of the view in one step."""
         with self._lock:
+            if all(getattr(self._snapshot.view, name) == value for name, value in changes.items()):
+                return  # most polls find nothing new, and a decision for hundreds of ports takes time
             self._snapshot = replace(self._snapshot, view=replace(self._snapshot.view, **changes))
         self._needs_decision.set()
 
