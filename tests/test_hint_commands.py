@@ -26,7 +26,8 @@ from test_docs import PAGES, SEPARATORS, parse
 PLACEHOLDERS = PAGE_NAMES | {"context": QUOTED}
 WITHOUT_CLUSTER = re.compile(r"kubectl config |helm pull ")
 WITHOUT_NAMESPACE = re.compile(
-    r" (-n|-A)\b|\b(nodes?|ns|namespaces?|storageclass(es)?|crds?|constraints|validatingadmissionpolicy|can-i)\b"
+    r" (-n|-A)\b|\b(nodes?|ns|namespaces?|storageclass(es)?|crds?|constraints"
+    r"|clusterrolebinding|validatingadmissionpolicy|can-i)\b"
     rf"|{QUOTED}( (delete |get )?{VALUE}.*)?$"
 )
 """Commands with a namespace, for kinds without namespaces, or whose rest only a run knows."""

@@ -23,7 +23,7 @@ from meshkit.model.deletions import Deletion
 from meshkit.model.exposure import NONE, Place
 from meshkit.model.federation import Datacenter
 from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.pods.specs import create_owner_reference
+from meshkit.pods import specs
 
 TASK = "controllers"
 TURNED_OFF = Condition(
@@ -134,7 +134,7 @@ def _remove_roles_of_teams(kube: Kube) -> None:
         return
     for ref in map(get_ref, rights.create_for_teams()):
         if kube.get(ref):
-            kube.patch(ref, {"metadata": {"ownerReferences": [create_owner_reference(definition)]}})
+            kube.patch(ref, {"metadata": {"ownerReferences": [specs.create_owner_reference(definition)]}})
 
 
 def _list_own_definitions(kube: Kube) -> dict[str, Ref]:

@@ -20,6 +20,7 @@ from charts import rendering
 from fakes.federation import FakeFederation, described, officially
 from fakes.kube import FakeCluster
 from meshkit.capture.live import capture_target, container
+from meshkit.exports import workloads
 from meshkit.expose import proxy_objects
 from meshkit.federation import datacenter_values
 from meshkit.federation.charts.official import network_objects
@@ -56,6 +57,7 @@ PLAIN_AGENT = {"pull secrets": "the command has no values, so the pod uses those
 EXCEPTIONS = {
     "capture": EPHEMERAL | NET_RAW,
     "trace": EPHEMERAL,
+    "export DNS": {"user": "CoreDNS's image starts only with NET_BIND_SERVICE, although the user isn't root"},
     "temporary agent": PLAIN_AGENT,
     "temporary agent for paths": PLAIN_AGENT | NET_RAW,
     "shutdown delay": dict.fromkeys(("pull secrets", "meshes"), "the pod belongs to HashiCorp's chart"),
@@ -159,6 +161,11 @@ BUILDERS = {
         "expose/proxy_objects.py",
         lambda: list_pods(list(proxy_objects.create_objects(FEDERATION, PRIMARY, Place("aks", "shop")))),
     ),
+    "export controller": (
+        "exports/workloads.py",
+        lambda: list_pods(list(workloads.create_controller(FEDERATION, PRIMARY))),
+    ),
+    "export DNS": ("exports/workloads.py", lambda: list_pods(list(workloads.create_dns_server(FEDERATION, PRIMARY)))),
     "network test": ("federation/charts/official/network_objects.py", create_network_test),
     "shutdown delay": ("federation/charts/official/values.py", create_shutdown_delay),
 }
@@ -186,7 +193,7 @@ def is_locked(pod):
         each["allowPrivilegeEscalation"] is False
         and each["readOnlyRootFilesystem"] is True
         and each["capabilities"]["drop"] == ["ALL"]
-        and each["capabilities"].get("add", ["NET_RAW"]) == ["NET_RAW"]
+        and each["capabilities"].get("add", ["NET_RAW"]) in (["NET_RAW"], ["NET_BIND_SERVICE"])
         and each["seccompProfile"] == {"type": "RuntimeDefault"}
         and not each.get("privileged")
         for each in pod.list_security()

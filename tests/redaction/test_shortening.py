@@ -34,6 +34,7 @@ OTHER_CUTS = {
         "_ILLEGAL.sub('-', destination.lower()).strip('-')",
     ): "an object's name",
     ("kubernetes.py", "re.sub('[^\\\\w.-]', '.', description)"): "a label that meshkit wrote",
+    ("model/shared_exposure.py", "stem"): "an object's name",
     ("pki/authority.py", "content"): "it writes a PEM file",
     ("pods/inside/client.py", "' '.join(text.split())"): "it has removed the request's only secret",
     ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",

@@ -23,6 +23,7 @@ from meshkit.kubernetes import Manifest
 from meshkit.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.pods.inside.errors import ProgramError
 from meshkit.pods.inside.kubernetes import ApiClient
+from meshkit.redaction.messages import shorten
 
 MAX_PROBLEMS = 50
 MAX_TEXT = 400
@@ -85,7 +86,7 @@ class Reconciler:
         for problem in sorted((*known, *failed), key=lambda each: (not each.is_error, each)):
             by_namespace.setdefault(problem.export.partition("/")[0], []).append(problem)
         in_turns = [each for turn in zip_longest(*by_namespace.values()) for each in turn if each]
-        return [replace(each, text=each.text[:MAX_TEXT]) for each in in_turns[:MAX_PROBLEMS]]
+        return [replace(each, text=shorten(each.text, MAX_TEXT)) for each in in_turns[:MAX_PROBLEMS]]
 
 
 def _parse(config_map: Manifest | None) -> dict[str, Any]:
