@@ -228,7 +228,8 @@ def test_page_follows_new_export_and_its_outage(team, exporting):
 def test_rendered_objects_change_nothing_for_gitops(team, exporting, tmp_path):
     def read_versions():
         names = ("configmap/meshkit-proxy", "networkpolicy/meshkit-proxy")
-        return team.lab.kubectl(team.near, "-n", SHARED_NAMESPACE, "get", *names, "-o", "jsonpath={..resourceVersion}")
+        listed = team.lab.get(team.near, "-n", SHARED_NAMESPACE, *names)["items"]
+        return [each["metadata"]["resourceVersion"] for each in listed]
 
     team.export(team.far, "backend")
     team.wait_for_answer(BACKEND, team.far)
