@@ -33,8 +33,7 @@ PROGRAM = Program(
         "meshkit/files/formats.py",
         "meshkit/errors.py",
         "meshkit/kubernetes.py",
-        "meshkit/redaction/known_secrets.py",
-        "meshkit/redaction/messages.py",
+        "meshkit/redaction/*.py",
     ),
     is_compressed=False,
 )

@@ -48,6 +48,7 @@ def test_program_needs_only_its_archive(tmp_path):
     archive = tmp_path / "controller.zip"
     archive.write_bytes(workloads.PROGRAM.archive)
     code = f"import sys; sys.path.insert(0, {str(archive)!r}); import {workloads.PROGRAM.module}"
+    code += "; from meshkit.redaction.messages import shorten; shorten('token: a', 9)"  # it imports on first use
     assert subprocess.run([sys.executable, "-IS", "-c", code], capture_output=True, check=False).stderr == b""
 
 
