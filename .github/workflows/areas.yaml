@@ -20,11 +20,11 @@ jobs:
           - --area operations
           - --area laptop
           - --area expose
+          - --area exports
           - --area verdict
           - --area unattended
           - --area soak
           - --area databases
-          - --area exports
           - --area deploy
           - --area gitops
           - --area probes

@@ -103,7 +103,7 @@ def test_rules_contain_thresholds_from_values() -> None:
         "MeshRenewalStopped": "1d",
     }
     assert "[20s])) > 0.25" in rules["MeshProbeLoss"]["expr"]
-    assert rules["MeshProbeSlow"]["expr"].endswith("> 0.12")
+    assert "[20s]))) > 0.12)" in rules["MeshProbeSlow"]["expr"]
     assert "{{ $labels.src_cluster }}" in rules["MeshProbePairDown"]["annotations"]["summary"]
 
 

@@ -24,6 +24,7 @@ READ_RESULTS = {
     "keeper/pod/gateway/moves.py": "it reads all results, and the first exception fails the task",
     "lab/lab.py": "it reads all futures, and combines their errors",
     "probes/mechanisms/dns.py": "the probe reads the future, unless it has already failed with a timeout",
+    "probes/search_workers.py": "the probe reads the future, unless it has already failed with a timeout",
     "trace/exposed/collect/connect_program.py": "it reads all results, and the first exception ends the program",
     "trace/exposed/collect/request_program.py": "it reads all results, and the first exception ends the program",
     "trace/plain/pod/program.py": "it reads all futures, and the first exception ends the program",
