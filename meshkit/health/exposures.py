@@ -8,7 +8,7 @@ from functools import partial
 from meshkit.checks.check import Check, Violation
 from meshkit.exports.controller.documents import Problem as ExportProblem
 from meshkit.exports.controller.documents import State
-from meshkit.exports.controller.plans import IMPORT_FAILED
+from meshkit.exports.controller.plans import IMPORT_FAILED, NO_ROOM
 from meshkit.health.observation import Observation
 from meshkit.kubernetes import kubectl
 from meshkit.model.federation import Verdict
@@ -60,6 +60,8 @@ def _create_export_hint(context: str, problem: ExportProblem) -> str:
     command = kubectl(context, namespace)
     if namespace == SHARED_NAMESPACE:
         return f"first fix the other problems, then read the log: {command} logs deployment/{CONTROLLER}"
+    if problem.reason == NO_ROOM:
+        return "let teams export fewer ports or pods; list the exports: meshkit expose list"
     if problem.reason == IMPORT_FAILED:
         return f"remove this obstacle, and wait for the import: {command} get serviceimports"
     return f"correct the export or its Service: {command} describe serviceexport {name}"

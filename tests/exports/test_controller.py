@@ -93,6 +93,27 @@ def test_growing_export_displaces_no_younger_one(mesh):
     ]
 
 
+@pytest.mark.parametrize("name", ["backend", "new"])
+def test_export_from_partition_waits_alone_for_room(mesh, monkeypatch, name):
+    monkeypatch.setattr(admission, "MAX_BYTES", 30_000)
+    mesh.export("eks", annotations={"meshkit.dev/allow-namespaces": "former"})
+    mesh.silent = {"aks", "eks"}
+    mesh.export("aks", "large", ports=create_ports(30))
+    mesh.export("eks")
+    mesh.export("eks", name, ports=create_ports(30))
+    mesh.export("eks", "small")
+    before = mesh.read_ports("aks").keys()
+    mesh.silent = set()
+    mesh.settle()
+    assert mesh.read_ports("aks").keys() == {*before, "small_shop.80"}
+    assert "former" not in json.dumps(mesh.clusters["aks"].every("NetworkPolicy"))
+    assert [read_problems(mesh, each) for each in ("aks", "eks")] == [["NoRoom"], ["NoRoom"]]
+
+    mesh.export("aks", "large")
+    assert mesh.read_ports("aks").keys() == mesh.read_ports("eks").keys()
+    assert [read_problems(mesh, each) for each in ("aks", "eks")] == [[], []]
+
+
 @pytest.mark.parametrize("length", [1, 8, 38])
 @pytest.mark.parametrize("count", [2, 10])
 @pytest.mark.parametrize("members", [0, 5])

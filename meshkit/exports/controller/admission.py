@@ -1,4 +1,4 @@
-"""Decide which of a cluster's ServiceExports the other clusters get.
+"""Decide which of a cluster's ServiceExports the other clusters get, and which of theirs it stores.
 
 All exports must fit into one ConfigMap. Published entries keep their room, so a new or growing export fails alone.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from meshkit.exports.controller.documents import Entries, Entry
 from meshkit.exports.controller.entries import RefusedError, create_entry, refresh
@@ -60,6 +60,35 @@ def admit(settings: ControllerSettings, found: Inventory, known: Entries) -> Adm
             log_bug("export", error)
             refusals[name] = RefusedError("Failed", "meshkit has a bug; ask the operator for the controller's log")
     return Admission([entries[name] for name in sorted(entries)], refusals)
+
+
+def fit(clusters: Sequence[str], stored: Entries, wanted: Entries) -> tuple[Entries, list[Entry]]:
+    """Return the entries to store, and those that must wait for room. These keep their stored version, if any.
+
+    During a partition, each cluster admits exports without knowing those of the others. Together, they may not fit.
+    """
+    if wanted == stored:
+        return wanted, []
+    new = _index(wanted)
+    kept = {key: each for key, each in _index(stored).items() if key in new}
+    sizes = {key: estimate_bytes(each, clusters) for key, each in kept.items()}
+    growths = {key: estimate_bytes(each, clusters) - sizes.get(key, 0) for key, each in new.items()}
+    free = MAX_BYTES - sum(sizes.values())
+    waiting = []
+    for key in sorted(new, key=growths.__getitem__):
+        if growths[key] <= max(free, 0):
+            free -= growths[key]
+            kept[key] = new[key]
+            continue
+        waiting.append(new[key])
+        if key in kept:
+            kept[key] = replace(kept[key], allowed=[name for name in kept[key].allowed if name in new[key].allowed])
+    entries = [kept[key] for key in new if key in kept]
+    return {name: [each for each in entries if each.cluster == name] for name in wanted}, waiting
+
+
+def _index(entries: Entries) -> dict[tuple[str, str], Entry]:
+    return {(each.cluster, each.full_name): each for listed in entries.values() for each in listed}
 
 
 def estimate_bytes(entry: Entry, clusters: Sequence[str]) -> int:

@@ -17,6 +17,8 @@ from meshkit.kubernetes import Manifest, get_name, get_value
 from meshkit.model.shared_exposure import SHARED_NAMESPACE, expose_controllers
 
 IMPORT_FAILED = "ImportFailed"
+NO_ROOM = "NoRoom"
+NO_ROOM_TEXT = "the shared proxies' configuration is too full for the last change in {}"
 
 
 @dataclass(frozen=True)
@@ -42,9 +44,10 @@ class Plan:
 def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, answers: Entries, now: float) -> Plan:
     """Return the plan. A silent cluster keeps its stored entries."""
     before = stored.state or _recover_state(stored.imports)
-    entries = {name: listed for name, listed in {**before.entries, **answers}.items() if name in settings.clusters}
-    own = admission.admit(settings, found, entries)
-    entries[settings.site.datacenter] = own.entries
+    known = {name: listed for name, listed in {**before.entries, **answers}.items() if name in settings.clusters}
+    own = admission.admit(settings, found, known)
+    admitted = {settings.site.datacenter: own.entries}
+    entries, too_large = admission.fit(settings.clusters, {**before.entries, **admitted}, known | admitted)
     if lost := list(_find_lost_answers(settings, stored, entries)):
         return Plan(replace(before, entries=entries, problems=lost), services={}, refusals={}, is_held=True)
     merged = [
@@ -59,6 +62,9 @@ def create_plan(settings: ControllerSettings, found: Inventory, stored: Stored, 
     waiting = {name for name, listed in wanted.items() if not ports.by_key.keys() >= set(listed)}
     imported = wanted.keys() - waiting
     problems = [Problem(name, IMPORT_FAILED, "the proxies have no free port yet", is_error=True) for name in waiting]
+    problems += [
+        Problem(each.full_name, NO_ROOM, NO_ROOM_TEXT.format(each.cluster), is_error=True) for each in too_large
+    ]
     problems += _list_problems(own, merged)
     services = {
         each.exposure.full_name: _localize(settings, each, ports, is_imported=each.exposure.full_name in imported)
