@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import tarfile
 
 import pytest
 import yaml
@@ -223,6 +224,17 @@ def test_page_follows_new_export_and_its_outage(team, exporting):
         with team.unready(team.far):
             wait_for(lambda: "has no ready pods" in json.dumps(read_overview(address)), "the problem")
             assert not read_overview(address)["healthy"]
+
+
+def test_support_bundle_has_log_and_state_of_controller(team, exporting, tmp_path):
+    team.export(team.far, "backend")
+    team.wait_for_answer(BACKEND, team.far)
+    exporting.meshkit("support-bundle", "--write", str(tmp_path / "bundle.tar.gz"))
+    with tarfile.open(tmp_path / "bundle.tar.gz") as archive:
+        own = [name for name in archive.getnames() if name.startswith(f"bundle/exports/{team.near}/")]
+        files = {name.rpartition("/")[2]: archive.extractfile(name).read().decode() for name in own}
+    assert "shop/serviceimports/backend" in files["controller.log"]
+    assert "shop/backend" in json.loads(files["state.json"])["imported"]
 
 
 def test_rendered_objects_change_nothing_for_gitops(team, exporting, tmp_path):

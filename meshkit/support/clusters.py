@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
@@ -16,10 +16,8 @@ from meshkit.backends.base.kube import Manifest
 from meshkit.consul import envoy
 from meshkit.consul.names import CONSUL_RELEASE
 from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.expose import proxy_config, proxy_objects, proxy_status
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import call_each
-from meshkit.model.exposure import Place
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control.agent_names import PROBE_RELEASE, SCHEDULE_RELEASE
 from meshkit.support.document import File, UnavailableItem
@@ -68,7 +66,7 @@ def read_cluster(context: Context, dc: Datacenter, since_s: float) -> Iterator[F
         found = list(kube.list(kind, namespace))
         if kind == "Pod":
             pods.extend(found)
-        return _format_count(found, "object"), _dump_json(select_fields(found))
+        return describe_objects(found)
 
     def list_secrets() -> tuple[str, str]:
         found = kube.list("Secret", dc.namespace)
@@ -81,14 +79,11 @@ def read_cluster(context: Context, dc: Datacenter, since_s: float) -> Iterator[F
     try:
         yield File(f"{place}/version.txt", "Kubernetes", f"{kube.version()}\ncontext {dc.context}\n")
         for kind, namespace in (("Node", ""), *((kind, dc.namespace) for kind in KINDS)):
-            yield create_file(f"{place}/{_get_plural(kind)}.json", partial(list_objects, kind, namespace))
+            yield create_file(f"{place}/{get_plural(kind)}.json", partial(list_objects, kind, namespace))
         yield create_file(f"{place}/secrets.txt", list_secrets)
         yield create_file(f"{place}/events.txt", list_events)
         yield File(f"{place}/images.txt", "container images", _join_lines(_list_images(pods)))
-        logs = call_each(
-            lambda log: _read_log(context, dc, place, log, since_s), _list_logs(pods), limit=CONCURRENT_LOGS
-        )
-        yield from filter(None, logs)
+        yield from read_logs(context, dc, place, pods, since_s)
     except UnreachableError as error:
         yield UnavailableItem(place, error.message)
     yield from _read_releases(context, dc, place)
@@ -112,6 +107,19 @@ def _list_images(pods: Sequence[Manifest]) -> Iterator[str]:
         status = pod.get("status", {})
         for state in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
             yield f"{pod['metadata']['name']}  {state['name']}  {state.get('image', '')}  {state.get('imageID', '')}"
+
+
+def read_logs(
+    context: Context, dc: Datacenter, folder: str, pods: Sequence[Manifest], since_s: float
+) -> Iterator[File | UnavailableItem]:
+    """Yield the logs of pods in the datacenter's namespace, except empty ones."""
+    read = partial(_read_log, context, dc, folder, since_s=since_s)
+    yield from filter(None, call_each(read, _list_logs(pods), limit=CONCURRENT_LOGS))
+
+
+def describe_objects(found: list[Manifest]) -> tuple[str, str]:
+    """Return the description and the text of a file with these objects."""
+    return _format_count(found, "object"), dump_json(select_fields(found))
 
 
 def _list_logs(pods: Sequence[Manifest]) -> Iterator[ContainerLog]:
@@ -157,7 +165,7 @@ def _format_count(found: Sequence[Any], what: str) -> str:
     return f"{len(found):,} {what}{'' if len(found) == 1 else 's'}"
 
 
-def _get_plural(kind: str) -> str:
+def get_plural(kind: str) -> str:
     """Return the plural of a kind, as in kubectl."""
     name = kind.lower()
     if name.endswith("s"):
@@ -165,7 +173,8 @@ def _get_plural(kind: str) -> str:
     return f"{name[:-1]}ies" if name.endswith("y") else f"{name}s"
 
 
-def _dump_json(value: Any) -> str:
+def dump_json(value: Any) -> str:
+    """Return the text of a JSON file."""
     return json.dumps(value, indent=1, ensure_ascii=False, default=str) + "\n"
 
 
@@ -218,36 +227,6 @@ def _format_event(event: Mapping[str, Any]) -> str:
     said = " ".join(str(event.get("message", "")).split())
     what = f"{event.get('type', '')}  {about.get('kind', '')}/{about.get('name', '')}  {event.get('reason', '')}"
     return f"{what}{times}: {said}"
-
-
-def read_proxies(context: Context, dc: Datacenter, since_s: float) -> Iterator[File | UnavailableItem]:
-    """Yield the objects, status and logs of the exposures' proxies, and nothing of the applications next to them.
-
-    Never read Envoy's configuration in these pods, because their private keys are part of it.
-    """
-    for place in proxy_config.find_places(context.federation.all_exposures, dc.name):
-        try:
-            yield from _read_namespace(context, replace(dc, namespace=place.namespace), place, since_s)
-        except MeshkitError as error:
-            yield UnavailableItem(f"proxies/{place}", error.message)
-
-
-def _read_namespace(context: Context, dc: Datacenter, place: Place, since_s: float) -> Iterator[File | UnavailableItem]:
-    folder = f"proxies/{place}"
-    objects = {}
-    for kind in ("Pod", "Deployment", "Service", "NetworkPolicy"):
-        found = objects[kind] = list(context.kube[dc.name].list(kind, dc.namespace, selector=proxy_objects.SELECTOR))
-        yield File(
-            f"{folder}/{_get_plural(kind)}.json", _format_count(found, "object"), _dump_json(select_fields(found))
-        )
-    for pod in (each["metadata"]["name"] for each in objects["Pod"]):
-        path = f"{folder}/status/{pod}.json"
-        try:
-            yield File(path, "status of the proxy", _dump_json(proxy_status.read_page(context, place, pod, "/status")))
-        except MeshkitError as error:
-            yield UnavailableItem(path, error.message)
-    read = partial(_read_log, context, dc, folder, since_s=since_s)
-    yield from filter(None, call_each(read, _list_logs(objects["Pod"]), limit=CONCURRENT_LOGS))
 
 
 def read_envoys(context: Context, dc: Datacenter) -> Iterator[File | UnavailableItem]:

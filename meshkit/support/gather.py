@@ -30,7 +30,7 @@ from meshkit.health import doctor, reader
 from meshkit.health.evaluator import evaluate
 from meshkit.model.federation import Datacenter
 from meshkit.probes.control import results
-from meshkit.support import clusters
+from meshkit.support import clusters, exposures
 from meshkit.support.clusters import create_file
 from meshkit.support.document import Bundle, File, UnavailableItem
 from meshkit.support.redaction import Redactor
@@ -153,7 +153,8 @@ def _read_datacenter(context: Context, dc: Datacenter, since_s: float) -> Iterab
     yield from clusters.read_cluster(context, dc, since_s)
     yield from read_consul(context, dc)
     yield from clusters.read_envoys(context, dc)
-    yield from clusters.read_proxies(context, dc, since_s)
+    yield from exposures.read_proxies(context, dc, since_s)
+    yield from exposures.read_controller(context, dc, since_s)
 
 
 def _list_versions() -> File:
