@@ -130,6 +130,7 @@ class Pod:
             bootstrap = json.loads((self.folder / "bootstrap.json").read_text())
             is_released = not (self.folder / LOG).exists()
             options = envoy.OPTIONS[len(LOG_OPTIONS) :] if is_released else envoy.OPTIONS
+            options += ("--drain-time-s", str(envoy.DRAIN_S))
             program = toolchain.envoy() if is_released else toolchain.proxy_envoy()
             with local_envoy.run(
                 self.folder, bootstrap, *options, is_started=self._responds, program=program

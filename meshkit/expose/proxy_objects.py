@@ -142,8 +142,10 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     """Return the Deployment's spec. The pods have the Python and the placement of the mesh probe."""
     probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
-    init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
-    if federation.is_shared(settings.place):
+    is_shared = federation.is_shared(settings.place)
+    drain_s = envoy.SHARED_DRAIN_S if is_shared else envoy.DRAIN_S
+    init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc), drain_s)
+    if is_shared:
         agent = containers[-1]
         agent["env"] = [*agent["env"], {"name": SHARED_VARIABLE, "value": "true"}]
     template = specs.create_template(
@@ -186,7 +188,9 @@ def create_placement(probe: Mapping[str, Any], dc: Datacenter, selector: Manifes
     }
 
 
-def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_image: str) -> Iterator[Manifest]:
+def _create_containers(
+    probe: Mapping[str, Any], settings: ProxySettings, envoy_image: str, drain_s: int
+) -> Iterator[Manifest]:
     applied = proxy_settings.add_defaults(settings)
     mounts = [{"name": "envoy", "mountPath": "/envoy"}, PROGRAM.create_mount()]
     create = partial(
@@ -207,7 +211,7 @@ def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_
         "proxy",
         image=envoy_image,
         command=["/usr/local/bin/envoy", "--config-path", "bootstrap.json", "--disable-hot-restart"],
-        args=["--concurrency", str(applied.workers), *envoy.OPTIONS],
+        args=["--concurrency", str(applied.workers), *envoy.OPTIONS, "--drain-time-s", str(drain_s)],
         resources=proxy_settings.get_resources(settings, for_agent=False),
         ports=[{"name": NEW_PORT_NAME, "containerPort": MESH_PORT}],
         lifecycle={"preStop": {"httpGet": {"path": "/drained", "port": AGENT_PORT}}},

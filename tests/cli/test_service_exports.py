@@ -10,7 +10,7 @@ from meshkit.backends.base.kube import Ref
 from meshkit.errors import MeshkitError
 from meshkit.exports import definitions, removal
 from meshkit.exports.preflight import GKE_IMPORTS
-from meshkit.expose.pod.names import NO_PODS, RULES
+from meshkit.expose.pod.names import NO_PODS, PROXY, RULES
 from meshkit.federation import runner
 from meshkit.model.shared_exposure import SHARED_NAMESPACE
 
@@ -57,6 +57,13 @@ def test_later_commands_leave_imports_alone(on, run, tmp_path):
     on.settle()
     assert (on.apis["aks"].writes, list(on.read_ports("aks"))) == ([], ["backend_shop.80"])
     assert "need for themselves" in run(f"expose eks/shop/backend --to aks/{SHARED_NAMESPACE}", 2).err
+
+
+def test_only_shared_proxies_drop_old_listeners_after_a_day(on, run):
+    run("expose eks/shop/backend --to aks/web")
+    found = [on.clusters["aks"].find(Ref("Deployment", PROXY, each)) for each in (SHARED_NAMESPACE, "web")]
+    options = [each["spec"]["template"]["spec"]["containers"][0]["args"][-2:] for each in found]
+    assert options == [["--drain-time-s", "86400"], ["--drain-time-s", "31536000"]]
 
 
 def test_turning_off_needs_confirmation_and_keeps_exports(on, run):

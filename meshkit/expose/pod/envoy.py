@@ -36,8 +36,11 @@ from meshkit.expose.pod.names import (
 from meshkit.expose.pod.routing import Routings
 from meshkit.expose.pod.view import Json, View
 
-OPTIONS = (*endings.LOG_OPTIONS, "--drain-strategy", "immediate", "--drain-time-s", "31536000")
-"""Envoy's options. The drain time is a year, because a changed listener closes its open connections after this time."""
+OPTIONS = (*endings.LOG_OPTIONS, "--drain-strategy", "immediate")
+DRAIN_S = 365 * 86400
+"""The time after which a changed filter chain closes its open connections. Until then, Envoy keeps the old listener."""
+SHARED_DRAIN_S = 86400
+"""The drain time of shared proxies. Teams change their large listeners so often that a year's copies wouldn't fit."""
 
 HEAP_SHARE = 0.5
 """The share of the memory limit at which Envoy refuses new work. Open connections and the kernel need the rest."""
