@@ -99,7 +99,7 @@ def rows():
     return "".join(f"{number}\t{text}\n" for number, text in enumerate(texts, 1)).encode()
 
 
-def test_copy_stores_all_rows(mesh, postgres, rows):
+def test_copy_stores_all_rows(each_mesh, postgres, rows):
     count = 20_000
     data = rows[: rows.index(b"\n%d\t" % (count + 1)) + 1]
     statements = (
@@ -107,7 +107,7 @@ def test_copy_stores_all_rows(mesh, postgres, rows):
         "copy copied from stdin",
         f"select count(distinct id) from copied where text = {TEXT}",
     )
-    with expose(mesh, "copy-in", "tcp", postgres) as ports:
+    with expose(each_mesh, "copy-in", "tcp", postgres) as ports:
         for port in ports:
             assert query(port, *statements, data=data).splitlines() == ["CREATE TABLE", f"COPY {count}", str(count)]
 
@@ -124,11 +124,11 @@ def wait_for_stalled_copies(postgres, count):
     wait_for_sessions(postgres, "ClientWrite", count)
 
 
-def test_paused_copies_stay_whole_and_redis_answers(mesh, postgres, rows, tmp_path):
+def test_paused_copies_stay_whole_and_redis_answers(each_mesh, postgres, rows, tmp_path):
     with ExitStack() as stack:
         redis = stack.enter_context(serve_redis(tmp_path / "redis"))
-        caches = stack.enter_context(expose(mesh, "cache", "tcp", redis))
-        direct, exposed = stack.enter_context(expose(mesh, "copy-out", "tcp", postgres))
+        caches = stack.enter_context(expose(each_mesh, "cache", "tcp", redis))
+        direct, exposed = stack.enter_context(expose(each_mesh, "copy-out", "tcp", postgres))
         # Four paused readers were enough to stall a shared tunnel.
         readers = [stack.enter_context(start_client(*get_psql(port, COPY_OUT))) for port in [direct, *[exposed] * 4]]
         wait_for_stalled_copies(postgres, len(readers))
@@ -151,17 +151,21 @@ def assert_replicates(postgres, port, data):
         assert query(standby, summary) == query(postgres, summary)
 
 
-def test_base_backup_and_streaming_replication_give_equal_rows(mesh, postgres, folder):
-    query(postgres, "create table replicated as select 0 as id, 'in the backup' as text")
+def test_base_backup_and_streaming_replication_give_equal_rows(each_mesh, postgres, folder):
+    query(
+        postgres,
+        "drop table if exists replicated",
+        "create table replicated as select 0 as id, 'in the backup' as text",
+    )
     # Both processes of pg_basebackup send Terminate on its first connection, and the server reads only one of them.
     # The standby stops without reading what the primary has just sent.
-    with expose(mesh, "replication", "tcp", postgres, server_resets=1, client_resets=1) as ports:
+    with expose(each_mesh, "replication", "tcp", postgres, server_resets=1, client_resets=1) as ports:
         for port in ports:
-            assert_replicates(postgres, port, folder / f"standby-{port}")
+            assert_replicates(postgres, port, folder / f"standby-{port}-{type(each_mesh).__name__}")
 
 
-def test_interrupt_cancels_query(mesh, postgres):
-    with expose(mesh, "cancel", "tcp", postgres) as ports:
+def test_interrupt_cancels_query(each_mesh, postgres):
+    with expose(each_mesh, "cancel", "tcp", postgres) as ports:
         for port in ports:
             with start(*get_psql(port, f"select pg_sleep({WAIT_S})"), stderr=subprocess.PIPE) as psql:
                 wait_for_sessions(postgres, "PgSleep", 1)
