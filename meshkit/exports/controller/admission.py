@@ -75,7 +75,7 @@ def fit(clusters: Sequence[str], stored: Entries, wanted: Entries) -> tuple[Entr
     growths = {key: estimate_bytes(each, clusters) - sizes.get(key, 0) for key, each in new.items()}
     free = MAX_BYTES - sum(sizes.values())
     waiting = []
-    for key in sorted(new, key=growths.__getitem__):
+    for key in sorted(new, key=lambda each: growths[each]):
         if growths[key] <= max(free, 0):
             free -= growths[key]
             kept[key] = new[key]
