@@ -44,7 +44,7 @@ _MODULES = {
     "errors": "MeshkitError UnreachableError UsageError",
     "events": "Event",
     "expose.flows": "TrafficReport",
-    "model.federation": "Candidate FederationState",
+    "model.federation_state": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
     "probes.nodes.node_report": "NodeReport",
     "probes.outages.outage": "Outage",
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from meshkit.errors import MeshkitError, UnreachableError, UsageError
     from meshkit.events import Event
     from meshkit.expose.flows import TrafficReport
-    from meshkit.model.federation import Candidate, FederationState
+    from meshkit.model.federation_state import Candidate, FederationState
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.outages.outage import Outage

@@ -26,7 +26,8 @@ from meshkit.federation.config_entries import service_intentions, stores
 from meshkit.federation.context import Context
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.model.federation import OFFICIAL_CHART, Datacenter, ServiceFailover
+from meshkit.model.federation import OFFICIAL_CHART, Datacenter
+from meshkit.model.federation_state import ServiceFailover
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -14,7 +14,8 @@ from meshkit.federation.caller import Caller
 from meshkit.federation.desired import inventory, lookup
 from meshkit.federation.mesh_yaml import consul_chart
 from meshkit.fleet import clients, cluster_tags, selection
-from meshkit.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, Candidate
+from meshkit.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE
+from meshkit.model.federation_state import Candidate
 
 TIMEOUT_S = selection.TIMEOUT_S
 

@@ -13,7 +13,8 @@ from meshkit.api.mesh import Mesh, Timing
 from meshkit.config import duration
 from meshkit.errors import UsageError
 from meshkit.events import Event, ignore
-from meshkit.model.federation import DEFAULT_NAMESPACE, Candidate
+from meshkit.model.federation import DEFAULT_NAMESPACE
+from meshkit.model.federation_state import Candidate
 from meshkit.runtime.invocation import Invocation
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from meshkit.api.results import Result
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.federation.caller import Caller
-    from meshkit.model.federation import FederationState
+    from meshkit.model.federation_state import FederationState
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport

@@ -17,7 +17,7 @@ from meshkit.fleet.concurrent_calls import call_together
 from meshkit.fleet.session import AnySession
 from meshkit.health import doctor, reader
 from meshkit.health.evaluator import evaluate
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 from meshkit.trace import issues
 
 

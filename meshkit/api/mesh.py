@@ -12,7 +12,7 @@ from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as
 from meshkit.config.duration import parse_option
 from meshkit.consul.config_entries import Action, Intention
 from meshkit.model.exposure import ExposeRequest, Jwt
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 if TYPE_CHECKING:
     from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result

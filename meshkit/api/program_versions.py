@@ -14,7 +14,8 @@ from meshkit.expose.pod.names import PROXY
 from meshkit.federation.context import Context
 from meshkit.fleet.concurrent_calls import MAX_CALLS, Call, call_all
 from meshkit.kubernetes import get_value
-from meshkit.model.federation import Datacenter, ProgramState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import ProgramState
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 CALLS_PER_CLUSTER = 2

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 from meshkit.errors import CombinedError, MeshkitError
 from meshkit.model.changes import Change, DatacenterUpgrade, StepResult
-from meshkit.model.federation import CheckResult, Federation, Problem
+from meshkit.model.federation import Federation
+from meshkit.model.federation_state import CheckResult, Problem
 from meshkit.model.renewal import Deadline
 from meshkit.report.plan import READ_ONLY
 

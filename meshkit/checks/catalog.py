@@ -2,7 +2,7 @@
 
 from meshkit.checks import clusters, envoys, failover, gateways, nodes, servers, settings, trust, wan
 from meshkit.checks.check import Check
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 FEDERATION_CHECKS: tuple[Check[FederationState], ...] = (
     *clusters.CHECKS,

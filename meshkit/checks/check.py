@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, Literal, TypeVar
 
 from meshkit.kubernetes import kubectl
-from meshkit.model.federation import CheckResult, DatacenterState, FederationState, Verdict
+from meshkit.model.federation_state import CheckResult, DatacenterState, FederationState, Verdict
 from meshkit.runtime import hints
 
 Needs = Literal["nothing", "cluster", "consul"]

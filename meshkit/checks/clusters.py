@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.checks.check import UNREADABLE_HINT, Check, Violation, create_unreadable
 from meshkit.model.clocks import find_skew
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 
 def _find_unreachable(state: FederationState) -> Iterator[Violation]:

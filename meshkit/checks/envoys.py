@@ -9,7 +9,7 @@ from meshkit.checks import servers
 from meshkit.checks.check import Check, Violation
 from meshkit.consul import envoy_versions
 from meshkit.consul.versions import parse, parse_series
-from meshkit.model.federation import DatacenterState, EnvoyState, FederationState
+from meshkit.model.federation_state import DatacenterState, EnvoyState, FederationState
 
 INSTALL = "install the current images: meshkit federate"
 SUBJECTS = {"mesh gateway": "a mesh gateway", "sidecar": "the mesh probe's sidecar", "proxy": "a proxy of an exposure"}

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
 from meshkit.consul.config_entries import ANY
-from meshkit.model.federation import ConsulState, FederationState
+from meshkit.model.federation_state import ConsulState, FederationState
 
 
 def _find_view(state: FederationState) -> tuple[str, ConsulState] | None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation, create_unreadable
-from meshkit.model.federation import FederationState, host_port
+from meshkit.model.federation import host_port
+from meshkit.model.federation_state import FederationState
 
 
 def _find_missing_address(state: FederationState) -> Iterator[Violation]:

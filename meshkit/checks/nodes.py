@@ -7,7 +7,7 @@ from functools import partial
 
 from meshkit.checks.check import Check, Violation
 from meshkit.kubernetes import kubectl
-from meshkit.model.federation import DatacenterState, FederationState
+from meshkit.model.federation_state import DatacenterState, FederationState
 from meshkit.model.nodes import Crowding, Group, describe_lost
 
 NOUNS: dict[Group, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}

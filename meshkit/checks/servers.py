@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
 from meshkit.consul import upgrades, versions
-from meshkit.model.federation import DatacenterState, FederationState
+from meshkit.model.federation_state import DatacenterState, FederationState
 from meshkit.platforms.catalog import get_platform
 
 READ_LOGS = "read the server logs: {kubectl} logs -l component=server --prefix --tail 50"

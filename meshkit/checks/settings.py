@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
 from meshkit.consul.config_entries import GATEWAY_MODE
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 
 def _find_replication_problem(state: FederationState) -> Iterator[Violation]:

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from meshkit.checks.check import Check, Violation
 from meshkit.consul.names import CA, FUTURE_CERTS, KEEPER, SERVER_CERT
-from meshkit.model.federation import CertificateState, FederationState
+from meshkit.model.federation_state import CertificateState, FederationState
 from meshkit.pki.inspect import RENEW_BELOW
 
 NOTICE = timedelta(days=120)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.checks.check import Check, Violation
 from meshkit.consul.names import probe_service
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 CODES = frozenset({"wan_member_failed", "servers_apart"})
 ALLOW_GATEWAYS = (

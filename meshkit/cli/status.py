@@ -13,7 +13,7 @@ from meshkit.cli.options import ExistingFederation, Output, Tags
 from meshkit.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
-    from meshkit.model.federation import FederationState
+    from meshkit.model.federation_state import FederationState
 
 app = App()
 

@@ -12,7 +12,7 @@ from typing import Any
 from meshkit.consul.capabilities import ENVOY_EXTENSIONS
 from meshkit.consul.config_entries import GLOBAL, PROXY_DEFAULTS, RESOLVER, Entry, create_entry, writable
 from meshkit.errors import MeshkitError
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 CONNECT_TIMEOUT_S = 1
 """The timeout for connections between datacenters, in seconds.

@@ -6,7 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from meshkit.consul.images import get_envoy_version
 from meshkit.kubernetes import Manifest, get_value
-from meshkit.model.federation import Datacenter, EnvoyRole, EnvoyState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import EnvoyRole, EnvoyState
 
 ROLES: Mapping[str, EnvoyRole] = {"mesh-gateway": "mesh gateway", "sidecar": "sidecar", "proxy": "proxy"}
 """The roles by the names of the containers."""

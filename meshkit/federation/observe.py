@@ -24,16 +24,15 @@ from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import Call, call_all, call_each
 from meshkit.fleet.lost_pods import get_lost_node, list_lost_nodes, was_ready
 from meshkit.kubernetes import get_labels, get_latest_start, is_ready
-from meshkit.model.federation import (
+from meshkit.model.federation import Datacenter, host_port
+from meshkit.model.federation_state import (
     CertificateState,
     ConsulState,
-    Datacenter,
     DatacenterState,
     FederationState,
     GatewayState,
     LinkState,
     ServerState,
-    host_port,
 )
 from meshkit.pki import inspect
 

@@ -18,7 +18,7 @@ from meshkit.federation.context import Context, find_datacenter
 from meshkit.fleet import spreading
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.lost_pods import list_lost_nodes
-from meshkit.model.federation import DatacenterState, FederationState
+from meshkit.model.federation_state import DatacenterState, FederationState
 from meshkit.model.nodes import Crowding, Group, merge_lost
 
 

@@ -23,7 +23,8 @@ from meshkit.federation.probe_targets.mesh_discovery import create_calls, create
 from meshkit.federation.server_versions import find_oldest_version
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.model.changes import Change
-from meshkit.model.federation import Datacenter, ServiceFailover
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import ServiceFailover
 from meshkit.probes.control import schedules
 
 TASK = "failover"

@@ -14,7 +14,7 @@ from meshkit.backends.kubeconfig_entries import NO_CONTEXTS_HINT, read_contexts
 from meshkit.config import tags
 from meshkit.errors import ForbiddenError, UsageError
 from meshkit.fleet.contexts import find_platform
-from meshkit.model.federation import Candidate
+from meshkit.model.federation_state import Candidate
 from meshkit.platforms import platform_detection
 from meshkit.platforms.platform_detection import ClusterAttributes
 

@@ -16,7 +16,7 @@ from meshkit.fleet import clients, cluster_tags
 from meshkit.fleet.cluster import PlainCluster
 from meshkit.fleet.concurrent_calls import call_all
 from meshkit.fleet.contexts import find_context
-from meshkit.model.federation import Candidate
+from meshkit.model.federation_state import Candidate
 
 TIMEOUT_S = 20.0
 _MAX_LISTED = 10

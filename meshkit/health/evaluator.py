@@ -14,7 +14,7 @@ from meshkit.health.catalog import select_checks
 from meshkit.health.observation import Observation
 from meshkit.health.paths import AgentResults
 from meshkit.model.exposure import NONE
-from meshkit.model.federation import SEVERITIES, CheckResult, FederationState, Problem, Severity, Verdict
+from meshkit.model.federation_state import SEVERITIES, CheckResult, FederationState, Problem, Severity, Verdict
 from meshkit.model.shared_exposure import expose_controllers
 from meshkit.trace.exposed.summary import ExposureSummary
 

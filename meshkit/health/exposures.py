@@ -11,7 +11,7 @@ from meshkit.exports.controller.documents import State
 from meshkit.exports.controller.plans import IMPORT_FAILED, NO_ROOM
 from meshkit.health.observation import Observation
 from meshkit.kubernetes import kubectl
-from meshkit.model.federation import Verdict
+from meshkit.model.federation_state import Verdict
 from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.trace.exposed.summary import ISOLATED, NOT_ISOLATED

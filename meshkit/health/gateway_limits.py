@@ -15,7 +15,8 @@ from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.errors import MeshkitError
 from meshkit.federation.context import Context
 from meshkit.kubernetes import is_ready
-from meshkit.model.federation import Datacenter, DatacenterState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import DatacenterState
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from meshkit.deploy.outcomes import ReleaseStatus
 from meshkit.errors import MeshkitError
 from meshkit.health.paths import AgentResults
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.trace.exposed.summary import ExposureSummary
 

@@ -18,7 +18,8 @@ from meshkit.fleet.session import AnySession
 from meshkit.health import gateway_limits, paths
 from meshkit.health.observation import Observation, Unreadable
 from meshkit.health.paths import AgentResults
-from meshkit.model.federation import Datacenter, DatacenterState, FederationState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import DatacenterState, FederationState
 from meshkit.probes.control import schedules, sources
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.nodes import node_report

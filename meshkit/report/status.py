@@ -7,14 +7,14 @@ from typing import Any
 
 import meshkit
 from meshkit.consul.names import SERVER_CERT
-from meshkit.model.federation import (
+from meshkit.model.federation import host_port
+from meshkit.model.federation_state import (
     CertificateState,
     DatacenterState,
     FederationState,
     LinkState,
     Problem,
     ProgramState,
-    host_port,
 )
 from meshkit.model.nodes import LostNode
 from meshkit.report.deadline import deadline_as_json, describe_deadline

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.trace.issues import DoctorReport
 

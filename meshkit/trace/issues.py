@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
-from meshkit.model.federation import CheckResult, Verdict
+from meshkit.model.federation_state import CheckResult, Verdict
 from meshkit.trace.cause import Finding, Severity
 from meshkit.trace.hops import CONTROL_PLANE, order
 from meshkit.trace.result import MOST_SEVERE_FIRST, Diagnosis

@@ -10,7 +10,7 @@ from typing import Any
 
 from meshkit.expose.flows import Flow
 from meshkit.health.paths import Path, State
-from meshkit.model.federation import FederationState, Problem
+from meshkit.model.federation_state import FederationState, Problem
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.outage import Outage
 from meshkit.probes.outages.records import Records

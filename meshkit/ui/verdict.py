@@ -13,7 +13,7 @@ from meshkit.health import reader
 from meshkit.health.evaluator import evaluate
 from meshkit.health.observation import Unreadable
 from meshkit.health.paths import WORKING, AgentResults
-from meshkit.model.federation import DatacenterState, FederationState, Problem
+from meshkit.model.federation_state import DatacenterState, FederationState, Problem
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.ui.world import Cluster, Part, World

@@ -24,7 +24,7 @@ from meshkit.fleet.concurrent_calls import MAX_CALLS, call_all
 from meshkit.fleet.session import AnySession
 from meshkit.health import paths, reader
 from meshkit.health.paths import AgentResults
-from meshkit.model.federation import DatacenterState
+from meshkit.model.federation_state import DatacenterState
 from meshkit.probes.control import probe_agent, regions, sources
 from meshkit.probes.layers import LAYERS, MESH, NETWORK
 from meshkit.probes.outages.grouping import find_outages

@@ -14,7 +14,8 @@ from typing import Any, Generic, TypeVar
 from meshkit.deploy.release_status import Sighting
 from meshkit.errors import ForbiddenError, MeshkitError
 from meshkit.health.paths import AgentResults
-from meshkit.model.federation import Datacenter, DatacenterState, Federation
+from meshkit.model.federation import Datacenter, Federation
+from meshkit.model.federation_state import DatacenterState
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.records import Records
 from meshkit.probes.probe import Series

@@ -13,7 +13,7 @@ import yaml
 from charts import rendering, start_scripts
 from fakes.federation import FakeFederation, officially
 from meshkit.federation import runner, service_failover
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 FOLDER = "consul-1.22.7"
 

@@ -8,7 +8,7 @@ import pytest
 
 from fakes.clock import START
 from meshkit.consul.names import CA, SERVER_CERT
-from meshkit.model.federation import (
+from meshkit.model.federation_state import (
     CertificateState,
     ConsulState,
     DatacenterState,

@@ -14,7 +14,7 @@ from meshkit.checks.catalog import CONVERGENCE, FEDERATION_CHECKS
 from meshkit.consul.names import SERVER_CERT
 from meshkit.health.gateway_limits import Refusals
 from meshkit.health.gateway_limits import add as add_refusals
-from meshkit.model.federation import (
+from meshkit.model.federation_state import (
     CertificateState,
     EnvoyState,
     FederationState,

@@ -14,7 +14,8 @@ from meshkit.checks.catalog import FEDERATION_CHECKS
 from meshkit.consul import images
 from meshkit.consul.running_envoys import list_envoys
 from meshkit.federation import observe, runner
-from meshkit.model.federation import Datacenter, FederationState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import FederationState
 
 DAY = datetime(2026, 12, 31, tzinfo=UTC)
 RELEASED = "docker.io/envoyproxy/envoy:v1.36.4"

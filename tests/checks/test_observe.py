@@ -20,7 +20,8 @@ from meshkit.federation.drift import create_finder
 from meshkit.federation.observe import find_link_problem, observe
 from meshkit.health.evaluator import evaluate
 from meshkit.health.observation import Observation
-from meshkit.model.federation import Datacenter, FederationState, ServerState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import FederationState, ServerState
 from meshkit.model.nodes import LostNode
 
 CALLS = 32

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from meshkit.consul import failover
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 OTHER = {"Name": "builtin/lua", "Arguments": {"Script": "function envoy_on_request(handle) end"}}
 OWN = {"Name": "builtin/property-override", "Arguments": {"Patches": [{"Path": "/outlier_detection", "Value": {}}]}}

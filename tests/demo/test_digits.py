@@ -21,7 +21,7 @@ from meshkit.federation.caller import Caller
 from meshkit.federation.config_entries import service_intentions
 from meshkit.federation.install import charts
 from meshkit.model.exposure import ExposeRequest
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 CREDENTIALS, NAMESPACE = Ref("Secret", "digits-mesh", "digits"), Ref("Namespace", "digits")
 CALLER = Caller(ignore, lambda _: None, bytes, None, 60)

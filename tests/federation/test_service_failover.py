@@ -16,7 +16,7 @@ from meshkit.events import Note
 from meshkit.federation import service_failover
 from meshkit.federation.charts.official import resources
 from meshkit.federation.probe_targets import latency
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 API, WEB = ServiceFailover("api", ("eks", "aks")), ServiceFailover("web", ("eks",))
 EXTENSION = {"name": "builtin/lua", "arguments": {"Script": "return", "Limit": 0}}

@@ -11,7 +11,7 @@ import pytest
 
 from fakes.clock import START
 from meshkit.cli import console
-from meshkit.model.federation import (
+from meshkit.model.federation_state import (
     CertificateState,
     CheckResult,
     ConsulState,

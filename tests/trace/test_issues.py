@@ -9,7 +9,7 @@ import pytest
 from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import healthy
-from meshkit.model.federation import CheckResult, Verdict
+from meshkit.model.federation_state import CheckResult, Verdict
 from meshkit.trace.issues import Checked, DoctorReport, Issue, from_traces, merge_issues
 from meshkit.trace.mesh.diagnosis import diagnose
 from meshkit.trace.result import Diagnosis

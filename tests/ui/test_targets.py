@@ -1,7 +1,8 @@
 """Test how the page shows scheduled probes of addresses, in a cluster without a federation."""
 
 from meshkit.health.paths import AgentResults, Measurement
-from meshkit.model.federation import Datacenter, DatacenterState, Federation
+from meshkit.model.federation import Datacenter, Federation
+from meshkit.model.federation_state import DatacenterState
 from meshkit.probes.outages.records import Records
 from meshkit.probes.outages.windows import estimate
 from meshkit.probes.probe import Series

@@ -14,15 +14,8 @@ from fakes.evidence import healthy
 from meshkit.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.consul.names import CA, SERVER_CERT, probe_service
 from meshkit.health.paths import AgentResults, evaluate_paths
-from meshkit.model.federation import (
-    CertificateState,
-    ConsulState,
-    Datacenter,
-    DatacenterState,
-    Federation,
-    GatewayState,
-    ServerState,
-)
+from meshkit.model.federation import Datacenter, Federation
+from meshkit.model.federation_state import CertificateState, ConsulState, DatacenterState, GatewayState, ServerState
 from meshkit.probes.agent.recent import COLUMNS
 from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages.records import Episode, Records

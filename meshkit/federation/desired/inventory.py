@@ -22,7 +22,8 @@ from meshkit.federation.state.state_directory import State
 from meshkit.federation.steps import preflight
 from meshkit.fleet import cluster_tags, selection
 from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.federation import DEFAULT_FEDERATION, OFFICIAL_CHART, Candidate, Datacenter, Federation
+from meshkit.model.federation import DEFAULT_FEDERATION, OFFICIAL_CHART, Datacenter, Federation
+from meshkit.model.federation_state import Candidate
 from meshkit.platforms import catalog
 
 

@@ -25,7 +25,8 @@ from meshkit.federation.install import timers
 from meshkit.federation.mesh_request import Pair
 from meshkit.federation.observe import observe
 from meshkit.model.changes import Change
-from meshkit.model.federation import Datacenter, DatacenterState, FederationState
+from meshkit.model.federation import Datacenter
+from meshkit.model.federation_state import DatacenterState, FederationState
 
 TASK = "verify"
 ADDRESS_WAIT_S = 180.0

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from meshkit.consul.names import SERVER_CERT
 from meshkit.health.paths import Path
-from meshkit.model.federation import CertificateState, DatacenterState, ServerState
+from meshkit.model.federation_state import CertificateState, DatacenterState, ServerState
 from meshkit.platforms.catalog import get_platform
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import bar, scroll, section, sign, table

@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import median
 
 from meshkit.consul.names import SERVER_CERT
-from meshkit.model.federation import Problem
+from meshkit.model.federation_state import Problem
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import SHOWN, facts, section, sign
 from meshkit.report.html.markup import Markup, tag

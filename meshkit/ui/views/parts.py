@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from meshkit.model.federation import Problem, Severity
+from meshkit.model.federation_state import Problem, Severity
 from meshkit.report.formatting import format_period
 from meshkit.report.html.components import sign
 from meshkit.report.html.markup import Content, Markup, tag

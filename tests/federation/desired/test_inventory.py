@@ -16,7 +16,7 @@ from meshkit.errors import MeshkitError, UnreachableError
 from meshkit.federation import runner
 from meshkit.federation.desired import inventory
 from meshkit.federation.desired.inventory import Inventory
-from meshkit.model.federation import Candidate
+from meshkit.model.federation_state import Candidate
 from platforms import nodes
 
 

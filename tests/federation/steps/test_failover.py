@@ -11,7 +11,7 @@ from meshkit.federation import service_failover
 from meshkit.federation.context import Context
 from meshkit.federation.probe_targets import latency
 from meshkit.model.changes import Change
-from meshkit.model.federation import ServiceFailover
+from meshkit.model.federation_state import ServiceFailover
 
 
 def want(mesh: FakeFederation, **services: tuple[str, ...]) -> Context:

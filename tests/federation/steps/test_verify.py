@@ -20,7 +20,7 @@ from meshkit.events import Note
 from meshkit.federation import mesh_request
 from meshkit.federation.config_entries import temporary_intentions
 from meshkit.federation.steps import verify
-from meshkit.model.federation import FederationState
+from meshkit.model.federation_state import FederationState
 
 KIND = "service-intentions"
 AKS, EKS = "mesh-probe-aks", "mesh-probe-eks"
