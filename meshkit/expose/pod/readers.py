@@ -74,8 +74,9 @@ class ServiceReader:
         if not names or time.monotonic() < self._due:
             return
         found = list_services(labelSelector=f"{PROXY_LABEL}=true")
-        for name in names - found.keys():  # a chart's own Service has no label
-            found |= list_services(fieldSelector=f"metadata.name={name}")
+        if not os.environ.get(SHARED_VARIABLE):  # the controller labels all Services, and may be hundreds behind
+            for name in names - found.keys():  # a chart's own Service has no label
+                found |= list_services(fieldSelector=f"metadata.name={name}")
         self._state.update_view(services={name: found.get(name, {}) for name in names})
         self._due = time.monotonic() + SERVICES_S
 

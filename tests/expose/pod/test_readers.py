@@ -10,6 +10,7 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 import pytest
 
 from meshkit.expose.pod import readers
+from meshkit.expose.pod.names import SHARED_VARIABLE
 from meshkit.expose.pod.state import SharedState
 from meshkit.pods.inside.client import trust_ca_text
 from meshkit.pods.inside.errors import ProgramError
@@ -50,3 +51,14 @@ def test_keys_are_read_and_outlast_bad_response(issuer, tmp_path, keys):
     with pytest.raises(ProgramError, match="can't read the keys"):
         read()
     assert json.loads(state.get().view.jwks["api"]) == KEYS
+
+
+@pytest.mark.parametrize(("shared", "requests"), [("", 3), ("true", 1)])
+def test_only_dedicated_proxies_look_for_services_without_label(monkeypatch, shared, requests):
+    sent = []
+    monkeypatch.setenv(SHARED_VARIABLE, shared)
+    monkeypatch.setattr(readers, "list_services", lambda **selectors: sent.append(selectors) or {})
+    state = SharedState()
+    state.update_view(config={"imports": [{"name": name, "service": name} for name in ("a", "b")]})
+    readers.ServiceReader(state)()
+    assert (len(sent), state.get().view.services) == (requests, {"a": {}, "b": {}})
