@@ -95,11 +95,13 @@ def _create_port_fix(subject: Subject, port: int, others: list[int]) -> str:
     path = evidence.path
     if path.exposure.member or set(evidence.connections.values()) != {REFUSED}:
         return f"let the application listen on port {port}"
+    command = kubectl(subject.kube.context, path.home.namespace)
+    name = path.exposure.service
     if len(others) > 1 or len(get_value(evidence.service, "spec.ports") or ()) > 1:  # such as a port for metrics
-        return f"set targetPort in Service {path.exposure.service} to the application's port"
+        fix = f"set targetPort in Service {name} to the application's port"
+        return f"{fix}. Show the Service's ports: {command} describe service {name}"
     patch = json.dumps({"spec": {"ports": [{"port": path.port.port, "targetPort": others[0]}]}})
-    command = f"{kubectl(subject.kube.context, path.home.namespace)} patch service {path.exposure.service}"
-    return f"correct the target port: {command} -p {shlex.quote(patch)}"
+    return f"correct the target port: {command} patch service {name} -p {shlex.quote(patch)}"
 
 
 def explain_policies(subject: Subject) -> Conclusion | None:
