@@ -8,6 +8,7 @@ from expose.accounts import log_in
 from expose.apps import CALLING, NGINX, SERVING, create_pod
 from federation.mesh import wait_for
 from pasting.shell import paste
+from verdict.breaking.base import denied
 from verdict.breaking.caller_faults import CALLER_FAULTS
 from verdict.breaking.outages import OUTAGES
 
@@ -202,6 +203,15 @@ def test_trace_decides_between_possibilities(shop, name, words):
             found = trace_exposure(shop, call)
         client.wait_until(works=True)
     require_cause(found, breakage.code, words)
+
+
+def test_silent_dns_server_is_found(shop):
+    with shop.calling("web") as client:
+        with denied(shop, shop.near, "kube-system", "Ingress", {"k8s-app": "kube-dns"}):
+            client.wait_until(works=False)
+            found = trace_exposure(shop, "web")
+        client.wait_until(works=True)
+    require_cause(found, "import_unreachable", "name not resolved within", "so DNS fails")
 
 
 @pytest.mark.parametrize("name", ["policy_denies_proxies", "policy_denies_client"])

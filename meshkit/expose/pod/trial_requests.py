@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 
+from meshkit.expose.pod import lookups
 from meshkit.expose.pod.names import CLOSED, ERROR_HEADER, PROXY, REFUSAL, SERVICE_HEADER, TUNNEL_PORT
 from meshkit.expose.pod.view import Import, Json
 from meshkit.protocols import blocking, catalog
@@ -40,7 +41,8 @@ def send_request(port: Import, path: str) -> Json:
     began = time.monotonic()
     try:
         with closing(HTTPConnection(port["hostname"], port["port"], timeout=REQUEST_S)) as connection:
-            connection.connect()
+            connection.sock = lookups.connect(lookups.resolve(port["hostname"]), port["port"], REQUEST_S)
+            connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             if port["protocol"] == "tcp":
                 return _test_connection(port, connection.sock, began)
             if port["protocol"] == "grpc":

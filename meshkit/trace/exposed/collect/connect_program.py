@@ -8,13 +8,13 @@ a success, and the text that precedes a server's refusal. Without arguments, eac
 from __future__ import annotations
 
 import json
-import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from time import monotonic
 from typing import Any
 
+from meshkit.expose.pod import lookups
 from meshkit.protocols import blocking, catalog
 from meshkit.protocols.steps import Hello
 
@@ -45,9 +45,9 @@ def connect(address: str, listen_s: float = TIMEOUT_S) -> dict[str, Any]:
     result: dict[str, Any] = {"status": 0, "error": ""}
     began = monotonic()
     try:
-        resolved = [str(each[-1][0]) for each in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)]
+        resolved = lookups.resolve(host)
         result["lookup_s"] = monotonic() - began
-        connection = _open(resolved, int(port))
+        connection = lookups.connect(resolved, int(port), TIMEOUT_S)
     except (OSError, ValueError, OverflowError) as error:
         return result | {"error": getattr(error, "strerror", "") or str(error), "seconds": monotonic() - began}
     result["seconds"] = monotonic() - began
@@ -59,11 +59,3 @@ def connect(address: str, listen_s: float = TIMEOUT_S) -> dict[str, Any]:
             if answer and answer.outcome == "refused":
                 result["refusal"] = answer.text
     return result
-
-
-def _open(hosts: list[str], port: int) -> socket.socket:
-    """Connect to the first address that accepts the connection, or raise the last one's error."""
-    for host in hosts[:-1]:
-        with suppress(OSError):
-            return socket.create_connection((host, port), TIMEOUT_S)
-    return socket.create_connection((hosts[-1], port), TIMEOUT_S)

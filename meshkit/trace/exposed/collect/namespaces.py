@@ -42,7 +42,7 @@ MAX_ADDRESSES = 10
 PROGRAM = Program(
     name="connect",
     module="meshkit.trace.exposed.collect.connect_program",
-    files=("meshkit/trace/exposed/collect/connect_program.py", *GREETING_FILES),
+    files=("meshkit/trace/exposed/collect/connect_program.py", "meshkit/expose/pod/lookups.py", *GREETING_FILES),
 )
 
 

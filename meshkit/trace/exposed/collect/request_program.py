@@ -7,7 +7,6 @@ It writes the results by address, in the form of the agent's page ``/request``.
 from __future__ import annotations
 
 import json
-import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -15,6 +14,7 @@ from http.client import HTTPException, HTTPResponse
 from time import monotonic
 from typing import Any
 
+from meshkit.expose.pod import lookups
 from meshkit.expose.pod.names import ERROR_HEADER
 
 TIMEOUT_S = 3.0
@@ -35,9 +35,9 @@ def send(request: bytes, address: str) -> dict[str, Any]:
     answer: dict[str, Any] = {"status": 0, "error": ""}
     began = monotonic()
     try:
-        *_, resolved = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
+        resolved = lookups.resolve(host)
         answer["lookup_s"] = monotonic() - began
-        with socket.create_connection((str(resolved[0]), int(port)), TIMEOUT_S) as connection:
+        with lookups.connect(resolved, int(port), TIMEOUT_S) as connection:
             answer["connect_s"] = monotonic() - began - answer["lookup_s"]
             connection.sendall(request)
             with HTTPResponse(connection) as response:

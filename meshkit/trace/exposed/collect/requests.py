@@ -22,7 +22,11 @@ from meshkit.trace.plain.arguments import DEFAULT_PORTS, encode_path
 PROGRAM = Program(
     name="request",
     module="meshkit.trace.exposed.collect.request_program",
-    files=("meshkit/trace/exposed/collect/request_program.py", "meshkit/expose/pod/names.py"),
+    files=(
+        "meshkit/trace/exposed/collect/request_program.py",
+        "meshkit/expose/pod/lookups.py",
+        "meshkit/expose/pod/names.py",
+    ),
 )
 EMPTY_MESSAGE = "\0" * 5
 
