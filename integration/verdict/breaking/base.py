@@ -94,7 +94,7 @@ def scaled_to_zero(shop, datacenter, namespace, name):
 def denied(shop, datacenter, namespace, direction, selector):
     spec = {"podSelector": {"matchLabels": selector}, "policyTypes": [direction]}
     policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "deny"}, "spec": spec}
-    shop.apply(datacenter, namespace, policy)
+    shop.lab.apply(shop.get_context(datacenter), namespace, policy)
     try:
         yield
     finally:
