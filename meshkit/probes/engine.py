@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from meshkit.probes import expect
+from meshkit.probes.handshake_budget import HandshakeBudget
 from meshkit.probes.layers import NETWORK
 from meshkit.probes.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.probe import PEERS, RETRY_PAUSE_S, Probe
@@ -65,6 +66,7 @@ class Engine:
         self._sink = sink
         self._skip = skip
         self._limit = in_flight_limit
+        self._handshakes = HandshakeBudget()
 
     def run(
         self,
@@ -81,49 +83,58 @@ class Engine:
         loop = self._resources.loop
         begin = time.monotonic()
         end = math.inf if for_s is None else begin + for_s
-        due: list[Due] = [
-            (begin + get_offset_s(probe), place, probe, math.inf) if count is None else (begin, place, probe, count)
-            for place, probe in enumerate(probes)
-        ]
-        heapq.heapify(due)
-        for _, _, probe, _ in due:
+        plain: list[Due] = []
+        secure: list[Due] = []  # a queue of their own, so that no other probe waits for the budget of handshakes
+        pause_s = BATCH_S
+        for place, probe in enumerate(probes):
+            when, starts = (begin + get_offset_s(probe), math.inf) if count is None else (begin, count)
+            heapq.heappush(secure if probe.uses_tls else plain, (when, place, probe, starts))
+            pause_s = min(pause_s, BATCH_SHARE * probe.interval_s)
             if _is_aimed_at_mesh(probe):
                 self._resources.servers.exempt(probe.target)
-        pause_s = min(BATCH_S, BATCH_SHARE * min((entry[2].interval_s for entry in due), default=0.0))
         following = begin
-        while (due or loop.in_flight) and not stop():
+        while (plain or secure or loop.in_flight) and not stop():
             now = time.monotonic()
             if now >= end:
-                due.clear()
-            if now >= following or not due:
-                following = self._start_batch(due, now, pause_s if now + pause_s < end else 0.0)
-            if due or loop.in_flight:
+                plain.clear()
+                secure.clear()
+                following = math.inf
+            if now >= following:
+                resume = now + pause_s if now + pause_s < end else now
+                following = min(
+                    self._start_batch(plain, now, resume), self._start_batch(secure, now, resume, self._handshakes)
+                )
+            if plain or secure or loop.in_flight:
                 loop.turn(min(following, now + IDLE_S, end if now < end else math.inf))
 
-    def _start_batch(self, due: list[Due], now: float, pause_s: float) -> float:
-        """Start the probes that are due. Return the time of the next batch (monotonic)."""
+    def _start_batch(self, due: list[Due], now: float, resume: float, budget: HandshakeBudget | None = None) -> float:
+        """Start the probes that are due. Return the time of the next batch. After a start, pause until ``resume``."""
         servers = self._resources.servers
         for started in range(STARTS_PER_TURN):
             if not due:
                 return math.inf
             when, place, probe, starts = due[0]
-            if when > now:
-                return max(when, now + pause_s) if started else when
+            allowed = max(when, budget.next_start) if budget else when
+            if allowed > now:
+                return max(allowed, resume) if started else allowed
             if servers.paused and servers.is_paused(probe.target):
                 heapq.heapreplace(due, (now + PAUSED_S, place, probe, starts))
                 continue
-            following = self._start(probe, when, time.monotonic(), is_last=starts == 1)
+            if starts < math.inf:  # a run with a count can take longer instead of skipping starts
+                when = allowed
+            following = self._start(probe, when, budget, is_last=starts == 1)
             if starts > 1:
                 heapq.heapreplace(due, (following, place, probe, starts - 1))
             else:
                 heapq.heappop(due)
         return now
 
-    def _start(self, probe: Probe, when: float, now: float, *, is_last: bool) -> float:
+    def _start(self, probe: Probe, when: float, budget: HandshakeBudget | None, *, is_last: bool) -> float:
         """Start a due probe, or skip it if it is too late or too many probes are in flight. Return its next due time.
 
         The last start of a probe is never too late, so that a delay can't skip a probe with count 1.
         """
+        now = time.monotonic()
         missed = int((now - when) / probe.interval_s)
         due = when + missed * probe.interval_s
         late_s = now - due
@@ -131,6 +142,8 @@ class Engine:
         if missed or dropped:
             self._skip(probe, missed + 1 if dropped else missed)
         if not dropped:
+            if budget:
+                budget.reserve(now)
             sample = Sample(late_s=late_s, timeout_s=probe.timeout_s)
             steps = probe.target.observe(self._resources, sample)
             self._resources.loop.spawn(steps, sample, now + probe.timeout_s, partial(self._finish, probe))
@@ -138,6 +151,8 @@ class Engine:
 
     def _finish(self, probe: Probe, sample: Sample, failed: tuple[Sample, ...] = ()) -> None:
         """Pass on a probe's result, or repeat the probe. ``failed`` are its earlier attempts."""
+        if sample.certificates:
+            self._handshakes.add_cost(sample)
         if probe.expect:
             expect.apply_to_sample(sample, probe.expect)
         if len(failed) < probe.retries and _should_retry(probe, sample):

@@ -89,6 +89,11 @@ class Probe:
         """The seconds that the probe can take with all retries."""
         return get_longest_s(self.timeout_s, self.retries)
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake. Only the targets that support TLS have this property."""
+        return getattr(self.target, "uses_tls", False)
+
     def as_json(self) -> dict[str, Any]:
         """Return the probe as a JSON object."""
         names = target_json.get_field_types(mechanisms.get_target_class(self.target.mechanism))

@@ -46,6 +46,8 @@ class Sample:
     has_sent_secret: bool = False
     earlier_s: float = 0.0
     """The time that earlier attempts of the probe took."""
+    handshake_work_s: float = 0.0
+    """The time that this process computed TLS handshakes, without waits for the target."""
 
     @property
     def ok(self) -> bool:

@@ -10,7 +10,7 @@ from bench.ground import PROBER_CORE, Ground
 
 TARGETS = 10_000
 INTERVAL_S = 10.0
-OVERLOAD = {"tcp": (40_000, 2000), "http": (20_000, 2000), "https": (1_000, 100)}
+OVERLOAD = {"tcp": (40_000, 2000), "http": (20_000, 2000), "https": (2_000, 2000)}
 """Probes per second, and targets."""
 
 

@@ -11,10 +11,11 @@ from typing import Any, ClassVar
 
 import pytest
 
-from meshkit.probes import engine
+from meshkit.probes import engine, handshake_budget
+from meshkit.probes.control.runs import RunLength
 from meshkit.probes.engine import LATE_LIMIT_S, STARTS_PER_TURN, Engine, get_offset_s
 from meshkit.probes.loop import WAIT_FOR_KEY, Steps
-from meshkit.probes.probe import Probe
+from meshkit.probes.probe import Probe, create_target
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
 from meshkit.probes.servers import Servers
@@ -32,6 +33,7 @@ class World:
         self.in_flight = 0
         self.starts: list[float] = []
         self.answer_s = 0.0
+        self.handshake_s = 0.0
         self.stalls: dict[float, float] = {}
         self._answers: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
@@ -45,6 +47,9 @@ class World:
     def spawn(self, _steps: Steps, record: Sample, _deadline: float, done: Callable[[Sample], None]) -> None:
         self.in_flight += 1
         self.starts.append(self.time())
+        if self.handshake_s:
+            record.handshake_work_s = self.handshake_s
+            record.add_certificate((0, 1))
         self._count += 1
         heapq.heappush(self._answers, (self.now + self.answer_s, self._count, lambda: done(record)))
 
@@ -161,6 +166,60 @@ def test_limit_of_probes_in_flight_skips_starts(run: Run) -> None:
     run.world.answer_s = 100.0
     run.engine(in_flight_limit=3).run([probe(f"p{i}") for i in range(5)], for_s=1.0)
     assert (len(run.samples), run.skipped) == (3, 2)
+
+
+def create_https_probes(number):
+    target = create_target("http", {"url": "https://shop.test"})
+    return [Probe(f"https-{place}", SERIES, target, interval_s=1.0) for place in range(number)]
+
+
+@pytest.mark.parametrize("handshake_s", [0.001, 0.02])
+@pytest.mark.parametrize("answer_s", [0.0, 2.0])
+def test_rate_of_tls_probes_follows_their_cost_and_not_their_latency(run, handshake_s, answer_s):
+    run.world.handshake_s = handshake_s
+    run.world.answer_s = answer_s
+    last_second = run.world.time() + 9
+    run.engine().run(create_https_probes(1000), for_s=10)
+    started = sum(at > last_second for at in run.world.starts)
+    assert started * handshake_s == pytest.approx(handshake_budget.SHARE, rel=0.1)
+    assert run.skipped > 0
+
+
+def test_too_many_tls_probes_delay_no_other_probe(run):
+    plain = Probe("plain", SERIES, Nothing(), interval_s=0.1, timeout_s=7.0)
+    run.engine().run([*create_https_probes(1000), plain], for_s=10)
+    delays = [sample.late_s for sample in run.samples if sample.timeout_s == plain.timeout_s]
+    assert len(delays) == 100
+    assert max(delays) <= engine.BATCH_S
+
+
+def test_run_with_count_spreads_tls_probes_within_its_time_limit(run):
+    run.world.handshake_s = 1.0
+    probes = create_https_probes(500)
+    run.engine().run(probes, count=3)
+    starts = run.world.starts
+    assert (len(run.samples), run.skipped) == (1500, 0)
+    assert 20 < starts.count(starts[0]) < 50
+    assert max(sample.late_s for sample in run.samples) <= engine.BATCH_S
+    assert starts[-1] - starts[0] < RunLength(count=3).get_timeout_s(probes)
+
+
+@pytest.mark.parametrize(
+    ("mechanism", "values", "expected"),
+    [
+        ("tcp", {}, False),
+        ("tls", {}, True),
+        ("grpc", {}, False),
+        ("grpc", {"tls": True}, True),
+        ("redis", {}, False),
+        ("redis", {"tls": True}, True),
+        ("postgres", {}, True),
+        ("postgres", {"sslmode": "disable"}, False),
+    ],
+)
+def test_probe_reports_whether_it_uses_tls(mechanism, values, expected):
+    target = create_target(mechanism, {"host": "shop.test", "port": 443, **values})
+    assert Probe("p", SERIES, target).uses_tls is expected
 
 
 def test_clock_change_does_not_affect_schedule(run: Run) -> None:

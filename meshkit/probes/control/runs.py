@@ -24,6 +24,7 @@ from meshkit.fleet.session import AnySession
 from meshkit.probes.agent.run_input import RunInput
 from meshkit.probes.control import agent_versions, local_limits, sources
 from meshkit.probes.control.credentials import Credentials
+from meshkit.probes.handshake_budget import MAX_PAUSE_S
 from meshkit.probes.probe import Probe, Series, group_expectations, list_references
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
@@ -99,7 +100,9 @@ class RunLength:
         if self.for_s is not None:
             return self.for_s + last
         if self.count is not None:
-            return self.count * max((probe.interval_s for probe in probes), default=0.0) + last
+            interval_s = max((probe.interval_s for probe in probes), default=0.0)
+            handshakes_s = MAX_PAUSE_S * sum(probe.uses_tls for probe in probes)
+            return self.count * max(interval_s, handshakes_s) + last
         return float("inf")
 
 

@@ -60,6 +60,11 @@ class GrpcTarget(TlsOptions):
             body=grpc.encode_request(self.service),
         )
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake."""
+        return self.tls
+
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Check the service's health."""
         answer = yield from self._call(resources, record)

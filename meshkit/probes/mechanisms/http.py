@@ -103,6 +103,11 @@ class HttpTarget(TlsOptions):
             return USUAL_REDIRECTS if REDIRECTS.isdisjoint(self.statuses) else 0
         return self.redirects
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake."""
+        return self._request.secure
+
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send the request, follow redirects and check the responses."""
         request = self._request

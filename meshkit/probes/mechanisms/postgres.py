@@ -41,6 +41,11 @@ class PostgresTarget(TlsOptions):
         if not (NAME.fullmatch(self.user) and NAME.fullmatch(self.database)):
             raise ValueError("user and database must have at most 63 letters, digits, dots and dashes")
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake."""
+        return self.sslmode != "disable"
+
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Ask for TLS, send the startup message, and leave when the server asks for a password."""
         context = self.get_context(resources)

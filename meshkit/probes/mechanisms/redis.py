@@ -29,6 +29,11 @@ class RedisTarget(TlsOptions):
         if not self.tls:
             self.require_tls("tls: true")
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake."""
+        return self.tls
+
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send PING, and QUIT after the reply."""
         offer = HandshakeOptions(self, self.host) if self.tls else None

@@ -11,6 +11,7 @@ import re
 import ssl
 from collections.abc import Generator
 from contextlib import suppress
+from time import monotonic
 from typing import Any, NamedTuple, NoReturn
 
 from meshkit.probes import host_names
@@ -75,11 +76,11 @@ class TlsStream:
         except (ValueError, TypeError) as error:
             raise ProbeFailed("tls_wrong_name", format_one_line(f"{name!r} is not a valid server name")) from error
 
-    def handshake(self) -> Generator[Wait, Any, None]:
+    def handshake(self, record: Sample) -> Generator[Wait, Any, None]:
         """Perform the handshake, or raise ProbeFailed with the reason."""
         while True:
             try:
-                self.session.do_handshake()
+                self._continue_handshake(record)
             except ssl.SSLWantReadError:
                 yield from self._flush()
             except ssl.SSLError as error:
@@ -137,6 +138,13 @@ class TlsStream:
     def close(self) -> None:
         """Reset the TCP connection."""
         self._tcp.close()
+
+    def _continue_handshake(self, record: Sample) -> None:
+        begin = monotonic()  # unlike CPU time, this clock includes throttling
+        try:
+            self.session.do_handshake()
+        finally:
+            record.handshake_work_s += monotonic() - begin
 
     def _flush(self) -> Generator[Wait, Any, None]:
         if self._outgoing.pending:
@@ -204,7 +212,7 @@ def start_tls(
     secure = TlsStream(stream, context, offer.trust.server_name or offer.name)
     record.enter("tls")
     try:
-        yield from secure.handshake()
+        yield from secure.handshake(record)
     except ProbeFailed:
         with suppress(ProbeFailed):  # an invalid certificate must not hide the reason
             record.add_certificate(certificate.get_validity(secure.session))

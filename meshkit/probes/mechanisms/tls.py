@@ -66,6 +66,11 @@ class TlsTarget(TlsOptions):
         if (self.starttls or self.steps) and (self.greeting or self.linger_s):
             raise ValueError("greeting and linger_s can't be combined with starttls or steps")
 
+    @property
+    def uses_tls(self) -> bool:
+        """Whether the probe asks for a TLS handshake."""
+        return True
+
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Perform the handshake, and check whether the target denies access afterwards."""
         server = resources.servers[f"{self.server_name}@{self.host}", self.port]  # behind a gateway, the SNI selects it

@@ -40,6 +40,7 @@ def test_handshake_has_phase_round_trip_and_certificate(ca: Authority, tmp_path:
     assert sample.rtt_source == CLOCK
     assert sample.rtt_s is not None
     assert 0 < sample.rtt_s < sample.total_s
+    assert 0 < sample.handshake_work_s < sample.phases["tls"]
     assert sample.certificate == pytest.approx((time.time() - 3600, time.time() + 3 * 3600), abs=60)
 
 
