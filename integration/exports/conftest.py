@@ -1,9 +1,9 @@
 """Provide a federation that follows ServiceExports, and a team with applications in it."""
 
 import pytest
-from exports.teams import TURN_ON, Team
+from exports.teams import TURN_ON, install_team
 
-from expose import apps, databases
+from expose import databases
 
 
 @pytest.fixture(scope="module")
@@ -17,14 +17,8 @@ def exporting(federated):
 
 @pytest.fixture(scope="module")
 def installed_team(exporting):
-    lab = exporting.lab
-    lab.meshkit("lab", "load", str(apps.build_image()), *(f"--cluster={name}" for name in lab.names))
-    made = Team(lab, *lab.names)
-    try:
-        made.install()
+    with install_team(exporting.lab) as made:
         yield made
-    finally:
-        made.remove()
 
 
 @pytest.fixture

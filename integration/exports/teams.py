@@ -158,3 +158,15 @@ class Team:
 
     def without_controller(self, cluster):
         return self.scaled_down(cluster, SHARED_NAMESPACE, f"deployment/{CONTROLLER}")
+
+
+@contextmanager
+def install_team(lab):
+    """Yield a team with its applications, and remove its namespaces afterwards."""
+    lab.meshkit("lab", "load", str(apps.build_image()), *(f"--cluster={name}" for name in lab.names))
+    team = Team(lab, *lab.names)
+    try:
+        team.install()
+        yield team
+    finally:
+        team.remove()

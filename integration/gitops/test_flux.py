@@ -13,12 +13,14 @@ from pathlib import Path
 
 import pytest
 from clusters import Lab
+from exports.teams import REDIS, get_host, install_team
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from gitops import flux_controllers
 from gitops.flux_repository import FluxRepository
 from gitops.notes_app import PICTURE, Notes
 
 from meshkit.lab import toolchain
+from meshkit.model.shared_exposure import SHARED_NAMESPACE
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 
@@ -108,6 +110,31 @@ def test_flux_installs_updates_and_removes_federation(unfederated: Mesh, reposit
     mesh.destroy()
     for name in mesh.names:
         assert mesh.lab.kubectl(name, "get", "namespace", NAMESPACE, "--ignore-not-found") == ""
+
+
+def test_service_exports_work_in_federation_of_flux(unfederated: Mesh, repository: FluxRepository) -> None:
+    mesh = unfederated
+    mesh.stop_at("configmap/consul", signal.SIGKILL, "federate", "--gitops", "--service-exports", *mesh.names)
+    repository.render()
+    repository.publish()
+    mesh.federate()
+
+    with install_team(mesh.lab) as team:
+        team.export(team.far, "queue", REDIS)
+        team.export(team.far, "backend")
+        team.wait_for_answer(get_host("backend"), team.far)
+        with team.open_connection(get_host("queue")):
+            repository.render()
+            repository.publish()
+        assert repository.read_failures() == {}
+        mesh.wait_until_healthy()
+        assert mesh.meshkit("federate", *mesh.names, "--dry-run").stdout.splitlines()[-1] == "nothing to change"
+
+        repository.prune()
+        mesh.destroy()
+        assert len(team.kubectl(team.far, "get", "serviceexports", "-oname").split()) == 2
+        for name in mesh.names:
+            assert mesh.lab.kubectl(name, "get", "namespace", SHARED_NAMESPACE, "--ignore-not-found") == ""
 
 
 def test_flux_updates_application_and_rolls_back_failed_update(notes: Notes) -> None:
