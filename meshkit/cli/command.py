@@ -37,6 +37,8 @@ class Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments, and raise UsageError for common mistakes."""
+        quoting_hint = "" if ctx.allow_extra_args else mistakes.get_quoting_hint(args)
+        ctx.allow_extra_args |= bool(quoting_hint)  # the parser would print the rest of a secret that lacks its quotes
         try:
             rest = super().parse_args(ctx, list(args))  # the parser empties its list
         except typer.TyperException:
@@ -44,6 +46,9 @@ class Command(TyperCommand):
                 mistakes.check_file(ctx, mistakes.list_arguments(ctx, args))
             raise
         if not ctx.resilient_parsing:
+            if rest and quoting_hint:
+                mistakes.check_file(ctx, rest)
+                raise UsageError("got too many arguments", hint=quoting_hint)
             mistakes.check_clusters(ctx)
         return rest
 

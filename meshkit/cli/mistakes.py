@@ -29,7 +29,11 @@ OTHER_NAMES = {
 """Hints for the names that other tools give to meshkit's commands."""
 
 _FILE_SUFFIXES = (".yaml", ".yml", ".json")
-_PRIVATE_OPTIONS = ("--set", "--set-string", "--target", "--header", "-H", "--")
+_QUOTING_HINTS = {
+    **dict.fromkeys(("--set", "--set-string", "--target"), "write each value as KEY=VALUE, in quotes if it has spaces"),
+    **dict.fromkeys(("--header", "-H"), "quote each header, as in: -H 'Accept: application/json'"),
+}
+_PRIVATE_OPTIONS = (*_QUOTING_HINTS, "--")
 """Hints don't repeat the words after these, because Helm values, headers and Consul's arguments can be secrets."""
 
 
@@ -92,6 +96,15 @@ def check_file(ctx: Any, arguments: Sequence[str]) -> None:
             position = words.index(file)
             corrected = _join(ctx, [*words[:position], "-f", *words[position:]])
             raise UsageError(f"{file} is a file, which needs the option -f", hint=f"add the option: {corrected}")
+
+
+def get_quoting_hint(args: Sequence[str]) -> str:
+    """Return how to quote the first option whose value can be a secret, or an empty string without such an option."""
+    return next((_QUOTING_HINTS[name] for name in map(_get_option_name, args) if name in _QUOTING_HINTS), "")
+
+
+def _get_option_name(word: str) -> str:
+    return word.partition("=")[0] if word.startswith("--") else word[:2]
 
 
 def check_clusters(ctx: Any) -> None:
@@ -204,7 +217,7 @@ def _join(ctx: Any, words: Sequence[str]) -> str:
     """
     public = _list_known_options(ctx, words).difference(_PRIVATE_OPTIONS)
     for position, word in enumerate(words):
-        name = word.partition("=")[0] if word.startswith("--") else word[:2]
+        name = _get_option_name(word)
         if name.startswith("-") and name != "-" and name not in public:
             return f"{shlex.join(['meshkit', *words[:position], name])} ..."
     return shlex.join(["meshkit", *words])

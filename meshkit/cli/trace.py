@@ -14,7 +14,7 @@ from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App, Command
 from meshkit.cli.options import ExistingFederation, Yes
 from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.errors import MeshkitError, UnreachableError
 
 if TYPE_CHECKING:
     from meshkit.trace.plain.arguments import TraceOptions
@@ -27,20 +27,17 @@ HEADER_OPTIONS = ("-H", "--header")
 
 
 class TraceCommand(Command):
-    """A command whose errors can't quote a header or the password of a URL, wherever the user put the URL."""
+    """A command whose errors can't quote the password of a URL, wherever the user put the URL."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Parse the arguments with placeholders for such URLs, and then restore only the destination."""
         hidden = []
         for before, argument in zip(("", *args), args, strict=False):
             is_header = before in HEADER_OPTIONS or argument.startswith(HEADER_OPTIONS)
-            ctx.allow_extra_args |= is_header  # the parser would quote the rest of a header that lacks its quotes
             url = None if is_header else URL_WITH_SECRETS.fullmatch(argument)
             hidden.append(f"{url[1]}..." if url else argument)
         originals = dict(zip(hidden, args, strict=True))
         rest = super().parse_args(ctx, hidden)
-        if rest and not ctx.resilient_parsing:
-            raise UsageError("got too many arguments", hint="quote each header, as in: -H 'Accept: application/json'")
         if destination := originals.get(ctx.params.get("destination")):
             ctx.params["destination"] = destination
         return list(rest)

@@ -156,6 +156,19 @@ def test_hint_repeats_no_secret(meshkit, line):
     assert "hidden" not in result.err
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"probe run local {URL} --target auth.bearer hidden",
+        f"probe run local {URL} --target=auth.headers.Authorization=Bearer hidden",
+    ],
+)
+def test_value_without_quotes_is_not_repeated(meshkit, line):
+    result = meshkit(*line.split())
+    assert "in quotes" in read_hint(result)
+    assert "hidden" not in result.err
+
+
 def test_contexts_can_look_like_lists_and_files(meshkit, kubeconfig):
     kubeconfig("prod,eu", "prod.yaml")
     result = meshkit("init", "one=prod,eu", "prod.yaml")
