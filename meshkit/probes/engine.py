@@ -21,6 +21,7 @@ from meshkit.probes.probe import PEERS, RETRY_PAUSE_S, Probe
 from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
+from meshkit.probes.summary import LATE_S
 
 IN_FLIGHT_LIMIT = 4000
 """Maximum number of unfinished probes. Containers usually have enough source ports and file descriptors for them."""
@@ -96,6 +97,7 @@ class Engine:
         while (plain or secure or loop.in_flight) and not stop():
             now = time.monotonic()
             if now >= end:
+                self._skip_waiting((*plain, *secure), end)
                 plain.clear()
                 secure.clear()
                 following = math.inf
@@ -128,6 +130,12 @@ class Engine:
             else:
                 heapq.heappop(due)
         return now
+
+    def _skip_waiting(self, due: Iterable[Due], end: float) -> None:
+        """Count the starts that are already late at the end of a run, so that no unprobed target goes unnoticed."""
+        for when, _, probe, _ in due:
+            if end - when > LATE_S:
+                self._skip(probe, math.ceil((end - when) / probe.interval_s))
 
     def _start(self, probe: Probe, when: float, budget: HandshakeBudget | None, *, is_last: bool) -> float:
         """Start a due probe, or skip it if it is too late or too many probes are in flight. Return its next due time.

@@ -130,7 +130,8 @@ def add_implied(verdicts: Iterable[Verdict]) -> tuple[Verdict, ...]:
 
 def imply_reachable(summary: Summary) -> Verdict:
     """Return the verdict for failures that no expectation allows."""
-    return Verdict(summary, REACHABLE, is_met=False, observed=_failures(summary), is_implied=True)
+    observed = _failures(summary) if summary.sent else "no samples"
+    return Verdict(summary, REACHABLE, is_met=False, observed=observed, is_implied=True)
 
 
 def apply_to_sample(sample: Sample, texts: Sequence[str]) -> None:

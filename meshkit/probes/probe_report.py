@@ -123,9 +123,13 @@ class ProbeReport:
 
     @property
     def silent(self) -> tuple[Series, ...]:
-        """Series without expectations that are down now, or in which every probe failed. They count as failures."""
+        """Series without expectations that are down now, or whose probes all failed or were all skipped."""
         judged = {verdict.summary.series for verdict in self.verdicts}
-        failing = (series for series, summary in self.summaries.items() if summary.is_down or series in self.down)
+        failing = (
+            series
+            for series, summary in self.summaries.items()
+            if summary.is_down or series in self.down or (summary.skipped and not summary.sent)
+        )
         return tuple(series for series in failing if series not in judged)
 
     @cached_property

@@ -193,6 +193,12 @@ def test_too_many_tls_probes_delay_no_other_probe(run):
     assert max(delays) <= engine.BATCH_S
 
 
+def test_probes_that_still_wait_at_the_end_count_as_skipped(run):
+    run.engine().run(create_https_probes(1000), for_s=1.1)
+    assert len(run.samples) < 300
+    assert len(run.samples) + run.skipped >= 1000
+
+
 def test_run_with_count_spreads_tls_probes_within_its_time_limit(run):
     run.world.handshake_s = 1.0
     probes = create_https_probes(500)

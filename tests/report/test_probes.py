@@ -244,3 +244,18 @@ def test_remarks_tell_wrong_answer_from_no_answer() -> None:
     assert describe("dns", "name_not_found") == "✘ shop: dns: reachable from aks, but the answer is wrong"
     assert "unreachable from aks" in describe("http", "name_not_found")
     assert "connects from aks, but gets no complete answer" in describe("http", "timeout_processing")
+
+
+def test_target_whose_probes_were_all_skipped_fails():
+    summary = Summary(Series("aks", "shop", "shop", "http"), BEGAN, 1.0, skipped=3)
+    report = replace(EMPTY, windows=(summary,))
+    assert not report.succeeded
+    assert '<failure message="no samples"' in probes.as_junit(report)
+    assert "no samples" in as_html(report)
+
+
+def test_junit_names_unhealthy_agent():
+    summary = Summary(Series("aks", "shop", "shop", "http"), BEGAN, 1.0)
+    summary.add(Sample())
+    report = replace(EMPTY, windows=(summary,), unhealthy={"aks": "9 skipped"})
+    assert "the agent is unhealthy: 9 skipped" in probes.as_junit(report)

@@ -25,6 +25,7 @@ PROMPT_S = 0.1
 
 PLACEHOLDER = re.compile(rb"\$\{([0-9]|secret)\}")
 UNEXPECTED = "reply_unexpected"
+NO_LINE_BREAK = r"; send doesn't end with a line break, such as \r\n in double quotes"
 
 
 @dataclass(frozen=True)
@@ -152,7 +153,7 @@ class Conversation:
 
     def _create_failure(self, step: Step, if_silent: str) -> ProbeFailed:
         wanted = f"expected {step.expect or step.expect_hex!r}"
-        note = "; send doesn't end with a line break" if self._sent and not self._sent.endswith("\n") else ""
+        note = NO_LINE_BREAK if self._sent and not self._sent.endswith("\n") else ""
         if last := self._unread or self._skipped:
             quoted = self._record.quote(quote_start(last, 80).removeprefix("b"))
             return ProbeFailed(UNEXPECTED, format_one_line(f"{wanted}, received {quoted}{note}"))

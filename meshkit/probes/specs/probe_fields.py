@@ -73,6 +73,8 @@ def _check_identity(value: str) -> str:
 def _check_pattern(value: str) -> str:
     if re.search(r"\[:\^?[a-z]{4,6}:\]", value):  # Python would read [[:digit:]] as other characters
         raise create_validation_error("Python's expressions have no classes such as [[:digit:]], so write [0-9]")
+    if "\b" in value:
+        raise create_validation_error(r"YAML reads \b in double quotes as a backspace, so use single quotes")
     return value
 
 

@@ -122,7 +122,10 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
     timeout_s = parse_option("--timeout", timeout, MIN_TIMEOUT_S, MAX_TIMEOUT_S)
     if duration != "":
         for_s = parse_option("--for", duration, MIN_RUN_S, MAX_RUN_S)
-        return Pace(interval_s, timeout_s, for_s=for_s, retries=retries)
+        if for_s > interval_s:
+            return Pace(interval_s, timeout_s, for_s=for_s, retries=retries)
+        # First starts are spread over an interval, so this run could end before its first probe.
+        return Pace(for_s, timeout_s, count=1, may_repeat=True, retries=retries)
     return Pace(interval_s, timeout_s, count or usual_count, may_repeat=count is not None, retries=retries)
 
 

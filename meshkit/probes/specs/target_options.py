@@ -33,6 +33,9 @@ def parse_target(mechanism: str, given: Sequence[str]) -> dict[str, Any]:
             raise UsageError(f"--target {key}: expected KEY=VALUE", hint=_suggest_fields(kind, mechanism))
         if mechanism == "tcp" and key == "starttls":
             raise UsageError("--target starttls: only tls probes have this field", hint="add --mechanism tls")
+        if key in ("contains", "matches") and found.get(key) and value:  # the earlier condition must hold too
+            value = re.escape(value) if key == "contains" else value
+            key = "checks.matches"
         found = _merge(found, _parse(kind, [mechanism], key.split("."), value))
     return found
 

@@ -25,6 +25,8 @@ def _cases(report: ProbeReport) -> Iterator[Case]:
     for verdict in sorted(_list_verdicts(report), key=lambda verdict: order(verdict.summary.series)):
         series = verdict.summary.series
         case = Case(suite=f"{series.source} to {series.destination}", class_name=str(series), name=verdict.condition)
+        if delays := report.unhealthy.get(series.source):
+            case = replace(case, text=f"the agent is unhealthy: {delays}")
         meaning = REASONS.get(verdict.summary.main_reason, "")
         yield case if verdict.is_met else replace(case, outcome="failure", message=verdict.observed, text=meaning)
     for datacenter, why in sorted(report.missing.items()):

@@ -27,6 +27,7 @@ OAUTH = f"auth: {{oauth2: {{token_url: 'http://a', client_id: a, client_secret: 
         (HTTP % "auth: {bearer: {secret: a}}", "expected {secret: NAME, key: KEY}"),
         (HTTP % f"auth: {{bearer:{CANARY}}}", "auth: unknown key"),
         (HTTP % "checks: [{not_matches: '[[:digit:]]'}]", "write [0-9]"),
+        (HTTP % r'checks: [{not_matches: "\bdown\b"}]', "use single quotes"),
         (HTTP % "checks: [{header: '', matches: a}]", "header: expected a name"),
         (HTTP % "roots: ca.pem", "PEM format, or a reference"),
         (HTTP % "auth: {}", "expected a login"),
@@ -90,3 +91,8 @@ def test_invalid_target_does_not_show_value(text):
     with pytest.raises(UsageError) as raised:
         parse_target("http", [text + CANARY])
     assert CANARY not in raised.value.message
+
+
+def test_repeated_conditions_all_apply():
+    parsed = parse_target("http", ["contains=a", "contains=b.c", "matches=d", "matches=e+"])
+    assert parsed == {"contains": "a", "matches": "d", "checks": [{"matches": r"b\.c"}, {"matches": "e+"}]}

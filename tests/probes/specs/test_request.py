@@ -236,6 +236,10 @@ def test_parse_pace() -> None:
     assert parse(count=3, rate=50) == Pace(0.02, 3.0, count=3)
 
 
+def test_run_shorter_than_its_interval_sends_one_probe():
+    assert parse(interval="10s", duration="1s") == Pace(1.0, 3.0, count=1)
+
+
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
