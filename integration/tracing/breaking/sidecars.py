@@ -161,10 +161,11 @@ def disconnect_destination(world: World) -> Iterator[None]:
         # An idle stream stays open until the server sends something, which this rule resets.
         world.register(world.destination.sidecar(Config={"xds_fetch_timeout_ms": 2001}))
         world.wait_for(lambda: not world.streams(world.destination), "the end of its stream")
+        # The server still holds its end. A change after the deletion of the stream's token could deadlock Consul 1.14.
+        world.register(world.destination.sidecar())
         yield
     finally:
         world.iptables(world.destination.address, "-D", "OUTPUT", *rule)
-        world.register(world.destination.sidecar())
 
 
 @breakage("xds_disconnected", "destination sidecar", "degraded", words=("NetworkPolicies allow",))
