@@ -36,7 +36,7 @@ RUNS = (
         ],
     ),
     (REPORT, [r"\g<0>"]),
-    (rf"{MESHKIT} (explain .*|allow .*|expose verify .*|intentions( --federation \S+)?)", [r"\g<0>"]),
+    (rf"{MESHKIT} (explain .*|allow .*|expose (verify|list) .*|intentions( --federation \S+)?)", [r"\g<0>"]),
     (rf"{MESHKIT} probe schedule test\b.*", [r"\g<0> --help"]),  # integration/outages has a receiver for it
     (rf"{MESHKIT} .* --dry-run", [r"\g<0>"]),
     (rf"{MESHKIT} (federate|upgrade|rotate|failover|dns enable)\b.*", [r"\g<0> --dry-run"]),
