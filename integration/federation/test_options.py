@@ -82,8 +82,8 @@ def test_expired_certificate_is_replaced_without_restarts(
     before = {pod: found for pod, found in list_servers(configured, primary).items() if pod not in broken}
     assert not configured.status()["healthy"]
 
-    # meshkit waits for half of the timeout if the other datacenter never accepts the servers' new addresses.
-    steps = {step["name"]: step["changes"] for step in configured.federate("--timeout", "3m")["steps"]}
+    # Serf contacts one random failed server every 30 s, so three new addresses can take over 3 minutes.
+    steps = {step["name"]: step["changes"] for step in configured.federate("--timeout", "10m")["steps"]}
 
     assert [(change["action"], change["datacenter"]) for change in steps["certificates"]] == [("replace", primary)]
     assert steps["datacenters"] == []
