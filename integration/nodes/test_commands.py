@@ -123,14 +123,14 @@ def mesh(zoned):
     return made
 
 
-def run_commands(mesh):
+def run_commands(mesh, drain_options):
     """Run the commands at the same time, so that all of them start before Kubernetes notices a loss."""
     commands = {
         "status": ("status", "-o", "json"),
         "check": ("check", "-o", "json"),
         "mesh": ("trace", f"{mesh.near}/mesh-probe-{mesh.near}", f"{mesh.far}/mesh-probe-{mesh.far}", "-o", "json"),
         "exposed": ("trace", f"{mesh.near}/{CALLING}", f"{mesh.far}/{SERVING}/web", "-o", "json"),
-        "drain": ("drain", mesh.near, "--timeout", "2m"),
+        "drain": ("drain", mesh.near, "--timeout", "2m", *drain_options),
     }
     results = call_each(lambda arguments: mesh.meshkit(*arguments, check=False), commands.values())
     return dict(zip(commands, results, strict=True))
@@ -138,7 +138,8 @@ def run_commands(mesh):
 
 def assert_commands_name(mesh, node, *, is_reported):
     lost = mesh.describe(node)
-    done = run_commands(mesh)
+    # Right after the loss, health checks through the lost gateway can time out. Then no other datacenter is healthy.
+    done = run_commands(mesh, () if is_reported else ("--force",))
     for result in done.values():
         print(result.args, result.stdout, result.stderr)  # noqa: T201 - pytest shows it after a failure
     assert done["drain"].returncode == 0
