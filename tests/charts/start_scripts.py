@@ -48,6 +48,8 @@ ENVIRONMENT = {
     "LAN_ADDRESS": "192.0.2.10",
     "WAN_ADDRESS": "192.0.2.1:443",
     "POD_IP": "192.0.2.20",
+    "POD_NAME": "consul-server-0",
+    "SERVERS": " ".join(f"consul-server-{number}.consul-server.consul.svc" for number in range(3)),
     "PROXY_ID": "proxy",
     "NODE_NAME": "node",
 }

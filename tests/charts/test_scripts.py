@@ -33,6 +33,11 @@ def test_server_reads_secrets_from_private_file(tmp_path: Path) -> None:
     assert f"-config-file={SECRETS}" in done.read("calls")
 
 
+def test_server_joins_only_other_servers(tmp_path):
+    joins = [word for word in run(tmp_path, SERVER).read("calls").split() if word.startswith("-retry-join=")]
+    assert joins == [f"-retry-join=consul-server-{number}.consul-server.consul.svc" for number in (1, 2)]
+
+
 def test_server_has_no_secrets_in_arguments_and_environment(tmp_path: Path) -> None:
     # Other processes on the node can read the server's command line.
     done = run(tmp_path, SERVER)

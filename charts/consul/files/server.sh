@@ -53,4 +53,9 @@ token() { # token SECRET KEY: print a member of acl.tokens if its Secret is moun
   } > "$secrets"
 )
 
+# Consul stops retrying after its first successful join. So a server that first reached only itself would stay alone.
+for server in ${SERVERS:-}; do
+  [ "${server%%.*}" = "$POD_NAME" ] || set -- "$@" "-retry-join=$server"
+done
+
 exec consul agent "-config-file=$secrets" "-config-file=$optional" "$@"

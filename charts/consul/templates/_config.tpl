@@ -9,10 +9,6 @@ stop trying to reach a failed datacenter after 72 hours, and join it again only 
 {{- define "consul.config" -}}
 {{- $g := .Values.global -}}
 {{- $replicas := int .Values.server.replicas -}}
-{{- $join := list -}}
-{{- range $i := until $replicas -}}
-{{- $join = append $join (printf "%s-server-%d.%s-server.%s.svc" $g.name $i $g.name $.Release.Namespace) -}}
-{{- end -}}
 {{- $acl := dict "enabled" true "default_policy" "deny" "down_policy" "extend-cache" "enable_token_persistence" false -}}
 {{- if not (include "consul.isPrimary" .) -}}
 {{- $_ := set $acl "enable_token_replication" true -}}
@@ -27,7 +23,6 @@ stop trying to reach a failed datacenter after 72 hours, and join it again only 
   "client_addr" "0.0.0.0"
   "log_level" $g.logLevel
   "bootstrap_expect" $replicas
-  "retry_join" $join
   "retry_interval" "1s"
   "retry_interval_wan" "250ms"
   "reconnect_timeout_wan" "87600h"

@@ -76,6 +76,11 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: SERVERS
+              value: >-
+                {{- range until (int .Values.server.replicas) }}
+                {{ $name }}-{{ . }}.{{ $name }}.{{ $.Release.Namespace }}.svc
+                {{- end }}
           ports:
             - {name: https, containerPort: 8501}
             - {name: grpc-tls, containerPort: 8503}

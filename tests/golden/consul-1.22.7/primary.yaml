@@ -266,9 +266,6 @@ data:
       "recursors": [],
       "retry_interval": "1s",
       "retry_interval_wan": "250ms",
-      "retry_join": [
-        "consul-server-0.consul-server.consul.svc"
-      ],
       "server": true,
       "tls": {
         "defaults": {
@@ -761,6 +758,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: SERVERS
+              value: >-
+                consul-server-0.consul-server.consul.svc
           ports:
             - {name: https, containerPort: 8501}
             - {name: grpc-tls, containerPort: 8503}

@@ -1,5 +1,6 @@
 calls:
 - consul agent -config-file=consul/secret-config/secrets.json -config-file=consul/secret-config/optional.json -node=consul-server-0
+  -retry-join=consul-server-1.consul-server.consul.svc -retry-join=consul-server-2.consul-server.consul.svc
 consul/secret-config/optional.json:
   federation_state_anti_entropy_sync_interval: 2s
   performance:
