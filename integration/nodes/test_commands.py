@@ -159,8 +159,8 @@ def assert_commands_name(mesh, node, *, is_reported):
     for name in ("mesh", "exposed"):
         traced = json.loads(done[name].stdout)
         # Until Kubernetes notices the loss, the test request can vanish on the node. The trace then has no main cause.
-        is_open = not is_reported and traced["verdict"] == "unknown"
-        assert lost in (traced["other_findings"][0] if is_open else traced["cause"])["evidence"]
+        is_undecided = not is_reported and traced["verdict"] == "unknown"
+        assert lost in (traced["other_findings"][0] if is_undecided else traced["cause"])["evidence"]
 
 
 def test_commands_name_lost_zone_of_leader(mesh):

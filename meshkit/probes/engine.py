@@ -159,8 +159,8 @@ class Engine:
 
     def _finish(self, probe: Probe, sample: Sample, failed: tuple[Sample, ...] = ()) -> None:
         """Pass on a probe's result, or repeat the probe. ``failed`` are its earlier attempts."""
-        if sample.certificates:
-            self._handshakes.add_cost(sample)
+        if sample.certificates:  # earlier failures cost little, and would raise the rate too far
+            self._handshakes.add_cost(sample.handshake_work_s)
         if probe.expect:
             expect.apply_to_sample(sample, probe.expect)
         if len(failed) < probe.retries and _should_retry(probe, sample):

@@ -6,8 +6,6 @@ many probes started together, they would wait for each other until they time out
 
 from __future__ import annotations
 
-from meshkit.probes.sample import Sample
-
 SHARE = 0.5
 """Maximum share of the time for handshakes. The other steps of these probes, and all other probes, need the rest."""
 
@@ -15,6 +13,8 @@ BURST_S = 0.2
 """Seconds by which starts may be ahead of the steady rate."""
 
 FIRST_COST_S = 0.003
+"""Expected seconds of work for a handshake, until one is measured."""
+
 MAX_COST_S = 0.05
 """The most that one probe counts, so that a paused process doesn't slow down later starts."""
 
@@ -36,6 +36,6 @@ class HandshakeBudget:
         """Count the start of a probe."""
         self.next_start = max(self.next_start, now - BURST_S) + self._cost_s / SHARE
 
-    def add_cost(self, sample: Sample) -> None:
-        """Update the expected cost with a probe that has received a certificate."""
-        self._cost_s += WEIGHT * (min(sample.handshake_work_s, MAX_COST_S) - self._cost_s)
+    def add_cost(self, work_s: float) -> None:
+        """Update the expected cost with the work for one probe's handshakes."""
+        self._cost_s += WEIGHT * (min(work_s, MAX_COST_S) - self._cost_s)

@@ -125,7 +125,7 @@ def parse_pace(  # noqa: PLR0913 - the options of the command
         if for_s > interval_s:
             return Pace(interval_s, timeout_s, for_s=for_s, retries=retries)
         # First starts are spread over an interval, so this run could end before its first probe.
-        return Pace(for_s, timeout_s, count=1, may_repeat=True, retries=retries)
+        return Pace(for_s, timeout_s, count=1, retries=retries)
     return Pace(interval_s, timeout_s, count or usual_count, may_repeat=count is not None, retries=retries)
 
 
