@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from clusters import LONGEST_S, Lab, pod, service, web
+from lab_clusters import LONGEST_S, Lab, pod, service, web
 
-from meshkit.consul.images import PYTHON
-from meshkit.federation.charts.official import pod_webhook
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul.images import PYTHON
+from meshkit.mesh.federation.charts.official import pod_webhook
 
 ATTEMPTS = ("create_pod", "resolve_name", "call_service")
 PROGRAM = Path(__file__).with_name("bystander_program.py")

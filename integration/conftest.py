@@ -14,10 +14,10 @@ from pathlib import Path
 import conda_programs
 import pytest
 from bystander import watch
-from clusters import PAIR, STRICT, THIRD, Lab
 from federation.mesh import Mesh
+from lab_clusters import PAIR, STRICT, THIRD, Lab
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import toolchain
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from clusters import LONGEST_S, Lab
+from lab_clusters import LONGEST_S, Lab
 
 CLIENT, SERVER, NAMESPACE, PORT = "pair-client", "pair-server", "sidecar-pair", 9001
 SCRIPTS = Path(__file__).parent.parent / "scripts"

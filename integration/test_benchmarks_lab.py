@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from benchmarks import run_benchmark
-from clusters import Lab, needs
 from federation.mesh import Mesh
+from lab_clusters import Lab, needs
 
-from meshkit.consul.capabilities import ENVOY_EXTENSIONS
+from meshkit.mesh.consul.capabilities import ENVOY_EXTENSIONS
 
 pytestmark = pytest.mark.slow  # runs before the modules that share a federation, so it may destroy its own
 

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND, WAN
 from federation.mesh import NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
+from lab_clusters import CUTS_LINKS, DELAY_S, FIRST, SECOND, WAN
 from pasting.shell import paste
 
 from hint_commands import find_commands

@@ -15,12 +15,12 @@ import pytest
 from probes.routers import ROUTER, TARGET, Row, row
 
 from linux_only import require_root
-from meshkit.capture.live.container import PROGRAM
-from meshkit.capture.packet import Packet
-from meshkit.capture.pcap_reader import read_file
-from meshkit.capture.pcap_writer import CaptureWriter
-from meshkit.capture.pod import wire
-from meshkit.capture.session import CaptureSession
+from meshkit.diagnosis.capture.live.container import PROGRAM
+from meshkit.diagnosis.capture.packet import Packet
+from meshkit.diagnosis.capture.pcap_reader import read_file
+from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
+from meshkit.diagnosis.capture.pod import wire
+from meshkit.diagnosis.capture.session import CaptureSession
 from meshkit.lab.waiting import wait_until
 from meshkit.report import capture as report
 

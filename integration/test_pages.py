@@ -11,7 +11,7 @@ from browser import DEADLINE_S, Browser, browser
 from contrast import CONTRAST, MIN_CONTRAST
 
 from meshkit.lab.waiting import wait_until
-from meshkit.probes.layers import MESH
+from meshkit.probes.evaluation.layers import MESH
 from meshkit.report.html.matrix import describe
 from meshkit.report.html.scale import format_milliseconds
 from report.html.pages import DIAGNOSES, HOSTILE, REPORTS, create_pages

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 import transcripts
-from clusters import LONGEST_S
 from federation.mesh import Mesh
+from lab_clusters import LONGEST_S
 from transcripts import Step
 
 from meshkit.lab import toolchain, topology

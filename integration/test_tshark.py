@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from capture import files
+from diagnosis.capture import files
 from linux_only import require_programs
-from meshkit.capture.pcap_reader import read_file
+from meshkit.diagnosis.capture.pcap_reader import read_file
 
 FIELDS = (
     *("frame.time_epoch", "tcp.srcport", "tcp.len", "tcp.options.mss_val", "tcp.analysis.retransmission"),

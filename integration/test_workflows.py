@@ -14,8 +14,8 @@ from hashicorp.given import given
 
 import suites
 from meshkit import __version__
-from meshkit.errors import MeshkitError
-from meshkit.federation.charts.official import chart_versions
+from meshkit.base.errors import MeshkitError
+from meshkit.mesh.federation.charts.official import chart_versions
 
 ROOT = Path(__file__).parents[1]
 FOLDER = ROOT / ".github/workflows"

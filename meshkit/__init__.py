@@ -39,17 +39,17 @@ _MODULES = {
     "api.infrastructure": "ProvisionResult",
     "api.mesh": "Mesh",
     "api.results": "CheckReport ExposedService NamespaceProxies Result",
-    "consul.config_entries": "Intention",
+    "mesh.consul.config_entries": "Intention",
     "deploy.outcomes": "HistoryEntry ReleaseStatus Rollout",
-    "errors": "MeshkitError UnreachableError UsageError",
-    "events": "Event",
-    "expose.flows": "TrafficReport",
-    "model.federation_state": "Candidate FederationState",
+    "base.errors": "MeshkitError UnreachableError UsageError",
+    "base.events": "Event",
+    "services.expose.flows": "TrafficReport",
+    "base.model.federation_state": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
     "probes.nodes.node_report": "NodeReport",
     "probes.outages.outage": "Outage",
     "probes.probe_report": "ProbeReport",
-    "trace.result": "Diagnosis",
+    "diagnosis.trace.result": "Diagnosis",
 }
 
 if TYPE_CHECKING:
@@ -57,17 +57,17 @@ if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult
     from meshkit.api.mesh import Mesh
     from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result
-    from meshkit.consul.config_entries import Intention
+    from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
+    from meshkit.base.events import Event
+    from meshkit.base.model.federation_state import Candidate, FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
-    from meshkit.errors import MeshkitError, UnreachableError, UsageError
-    from meshkit.events import Event
-    from meshkit.expose.flows import TrafficReport
-    from meshkit.model.federation_state import Candidate, FederationState
+    from meshkit.diagnosis.trace.result import Diagnosis
+    from meshkit.mesh.consul.config_entries import Intention
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.outages.outage import Outage
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.trace.result import Diagnosis
+    from meshkit.services.expose.flows import TrafficReport
 else:
 
     def __getattr__(name: str) -> object:

@@ -15,9 +15,9 @@ from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT))
 
-from meshkit.pods import archive  # noqa: E402  # meshkit isn't installed yet
+from meshkit.clusters.programs import archive  # noqa: E402  # meshkit isn't installed yet
 
-TARGET = "meshkit/pods/libraries.zip"
+TARGET = "meshkit/clusters/programs/libraries.zip"
 HINT = "let pip install the build requirements, without --no-build-isolation"
 
 

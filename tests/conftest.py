@@ -14,10 +14,10 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from fakes.federation import FakeFederation, officially
-from meshkit.federation import runner
-from meshkit.federation.backup import archive
-from meshkit.redaction import messages
-from meshkit.runtime import file_limit, invocation
+from meshkit.base.process import file_limit, invocation
+from meshkit.base.redaction import messages
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.backup import archive
 
 GOLDEN = Path(__file__).parent / "golden"
 UPDATE = "MESHKIT_UPDATE_GOLDEN"

@@ -20,7 +20,7 @@ COMMITS = (
 """All released commits, oldest first. Add the commit of each new release."""
 
 REPOSITORY = Path(__file__).parents[1]
-LIBRARIES = "meshkit/pods/libraries.zip"
+LIBRARIES = REPOSITORY / "meshkit/clusters/programs/libraries.zip"
 MAIN = "from meshkit.cli.app import main; main()"
 
 
@@ -61,8 +61,8 @@ def extract(commit: str, folder: Path) -> Release:
         f"Use a full clone, or run: git fetch --unshallow\n{archive.stderr.decode(errors='replace')}"
     )
     subprocess.run(["tar", "-x", "-C", str(folder)], input=archive.stdout, check=True)
-    if (folder / LIBRARIES).with_suffix(".py").exists():  # the build writes the archive, so no commit contains it
-        shutil.copy(REPOSITORY / LIBRARIES, folder / LIBRARIES)
+    for reader in folder.glob("meshkit/**/libraries.py"):  # the build writes the archive, so no commit contains it
+        shutil.copy(LIBRARIES, reader.parent)
     release = Release(commit, folder)
     imported = release.python("import meshkit; print(meshkit.__file__)")
     assert Path(imported.strip()).is_relative_to(folder.resolve()), f"Python imports meshkit from {imported}"

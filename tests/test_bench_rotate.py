@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from bench.processors import Usage
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 
 SCRIPT = runpy.run_path(str(Path(__file__).parents[1] / "scripts" / "bench-rotate"))
 

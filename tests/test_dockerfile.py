@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from image_files import ROOT, list_context, list_instructions
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
 from meshkit.lab import downloads
-from meshkit.pods.images import DEFAULT_IMAGE
 
 
 def test_python_is_that_of_pods():
@@ -31,7 +31,7 @@ def test_cron_job_runs_as_user_of_image(example):
 
 
 def test_build_gets_no_secrets(tmp_path):
-    wanted = {"certs/ca.toml", "charts/consul/values.yaml", "meshkit/errors.py"}
+    wanted = {"certs/ca.toml", "charts/consul/values.yaml", "meshkit/base/errors.py"}
     secret = {"kubeconfig", ".git/config", "certs/authority.pem", "certs/token", "charts/consul/tls.key"}
     for name in wanted | secret:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -13,13 +13,13 @@ import pytest
 import transcripts
 import typer
 
+from meshkit.base.platforms.catalog import get_catalog
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
-from meshkit.expose import prices
-from meshkit.federation.config_entries.service_intentions import validate_service_name
-from meshkit.federation.mesh_yaml import build
-from meshkit.platforms.catalog import get_catalog
+from meshkit.mesh.federation.config_entries.service_intentions import validate_service_name
+from meshkit.mesh.federation.mesh_yaml import build
 from meshkit.probes.specs import probes
+from meshkit.services.expose import prices
 
 ROOT = Path(__file__).parent.parent
 FILES = [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md"), ROOT / "certs/README.md", *ROOT.glob("charts/*/README.md")]

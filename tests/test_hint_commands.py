@@ -18,9 +18,9 @@ import yaml
 
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
 from linux_only import find_lab_tool
-from meshkit.errors import UsageError
-from meshkit.runtime import hints, invocation
-from meshkit.trace.cause import PAGE_NAMES
+from meshkit.base.errors import UsageError
+from meshkit.base.process import hints, invocation
+from meshkit.diagnosis.trace.cause import PAGE_NAMES
 from test_docs import PAGES, SEPARATORS, parse
 
 PLACEHOLDERS = PAGE_NAMES | {"context": QUOTED}
@@ -34,9 +34,9 @@ WITHOUT_NAMESPACE = re.compile(
 
 
 def _read_all() -> Iterator[tuple[str, str]]:
-    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - {ROOT / "meshkit/runtime/hints.py"}):
+    for path in sorted(set((ROOT / "meshkit").rglob("*.py")) - {ROOT / "meshkit/base/process/hints.py"}):
         yield from ((f"{path.relative_to(ROOT)}:{line}", text) for line, text in read_texts(path))
-    with (ROOT / "meshkit/platforms/platforms.yaml").open(encoding="utf-8") as file:
+    with (ROOT / "meshkit/base/platforms/platforms.yaml").open(encoding="utf-8") as file:
         yield from (("platforms.yaml", event.value) for event in yaml.parse(file) if hasattr(event, "value"))
 
 

@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 
 from fakes.federation import described
-from meshkit.backends.chart_download import check_digest
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files.inputs import GIB, MIB
+from meshkit.clusters.backends.chart_download import check_digest
 from meshkit.deploy import chart_files
-from meshkit.errors import MeshkitError
-from meshkit.federation.mesh_yaml.consul_chart import UnusableError, read_chart
-from meshkit.federation.state.state_directory import State
-from meshkit.files.inputs import GIB, MIB
+from meshkit.mesh.federation.mesh_yaml.consul_chart import UnusableError, read_chart
+from meshkit.mesh.federation.state.state_directory import State
 
 
 def enlarge(path: Path) -> Path:

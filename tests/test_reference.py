@@ -18,25 +18,25 @@ from pydantic.fields import FieldInfo
 from typer.testing import CliRunner
 
 from fakes import evidence
+from meshkit.base.config import duration
+from meshkit.base.config.schema_base import SchemaModel
+from meshkit.base.errors import PAGES as ERRORS
 from meshkit.cli.app import app
-from meshkit.config import duration
-from meshkit.config.schema_base import SchemaModel
-from meshkit.consul import images, versions
-from meshkit.consul.capabilities import CAPABILITIES
-from meshkit.errors import PAGES as ERRORS
-from meshkit.federation.charts.official import chart_versions
-from meshkit.federation.mesh_yaml import schema
-from meshkit.federation.mesh_yaml.template import template
-from meshkit.health.catalog import CHECKS
+from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.trace.cause import PAGE_NAMES, Cause, fill_placeholders
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.diagnosis.trace.hops import DESCRIPTIONS, PLAIN_HOPS
+from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import Rule
+from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
+from meshkit.mesh.consul import images, versions
+from meshkit.mesh.consul.capabilities import CAPABILITIES
+from meshkit.mesh.federation.charts.official import chart_versions
+from meshkit.mesh.federation.mesh_yaml import schema
+from meshkit.mesh.federation.mesh_yaml.template import template
 from meshkit.probes.specs import probe_fields, probe_schema
 from meshkit.report.trace import as_text
-from meshkit.trace.cause import PAGE_NAMES, Cause, fill_placeholders
-from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.hops import DESCRIPTIONS, PLAIN_HOPS
-from meshkit.trace.mesh.causes import MESH_CAUSES
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import Rule
-from meshkit.trace.plain.causes import PLAIN_CAUSES
 
 ROOT = Path(__file__).parent.parent
 UPDATE = "MESHKIT_UPDATE_GOLDEN"
@@ -217,11 +217,11 @@ def _find_names(folder: str, pattern: str) -> set[str]:
     [
         (
             "metrics",
-            "meshkit/probes/agent",
+            "meshkit/probes/pod",
             r"meshkit_(?!keeper_|gateway_|traffic_|proxy_|expo(?!sure_e))[a-z_]+|probe_success|probe_duration_seconds",
         ),
-        ("metrics", "meshkit/expose/pod", r"meshkit_(?:proxy_|export_|exposure_[^e]|traffic_state)[a-z_]*"),
-        ("metrics", "meshkit/keeper/pod", r"meshkit_(?:keeper|gateway)_[a-z_]+"),
+        ("metrics", "meshkit/services/expose/pod", r"meshkit_(?:proxy_|export_|exposure_[^e]|traffic_state)[a-z_]*"),
+        ("metrics", "meshkit/mesh/keeper/pod", r"meshkit_(?:keeper|gateway)_[a-z_]+"),
         ("environment", "meshkit", r"MESHKIT_(?!LAB_CLUSTER)[A-Z_]+"),
     ],
 )

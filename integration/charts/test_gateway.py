@@ -18,12 +18,12 @@ from datapath import sockets
 
 from charts import rendering
 from linux_only import require_programs
-from meshkit.config.helm_values import merge
-from meshkit.consul import envoy, gateway_refusals
-from meshkit.consul.config_entries import GATEWAY_LIMITS
-from meshkit.federation.install import load_balancer
+from meshkit.base.config.helm_values import merge
 from meshkit.lab import images, toolchain
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul import envoy, gateway_refusals
+from meshkit.mesh.consul.config_entries import GATEWAY_LIMITS
+from meshkit.mesh.federation.install import load_balancer
 
 WEB, REMOTE = "web.default.aks.internal.td.consul", "eks.internal.td.consul"
 ROUTES = {

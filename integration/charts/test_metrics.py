@@ -17,8 +17,8 @@ import yaml
 from datapath.mesh import CALLER, Authority
 
 from charts.rendering import Manifest, Values, find, get_error, meshkit_values, render, with_value
-from meshkit.consul import metrics
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul import metrics
 
 GATEWAY = ("Deployment", "consul-mesh-gateway")
 SERVER = ("StatefulSet", "consul-server")

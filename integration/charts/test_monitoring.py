@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from charts.rendering import CHARTS, Values, find, get_error, meshkit_values, render, with_value, workloads
-from meshkit.consul import metrics
-from meshkit.model.exposure import PROXY_LABELS
+from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.mesh.consul import metrics
 
 SWITCHES = ("serviceMonitor", "prometheusRule", "dashboard")
 

@@ -15,9 +15,9 @@ import local_envoy
 import pytest
 
 from charts.rendering import find, meshkit_values, render, with_value
-from meshkit.federation.charts.official.values import create_shutdown_delay
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.federation.charts.official.values import create_shutdown_delay
 
 
 @pytest.mark.lab  # for its Consul

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from charts.rendering import find, get_error, helm, meshkit_values, render, schedule_values, with_value
-from meshkit.files import formats
+from meshkit.base.files import formats
 from meshkit.probes import probe
-from meshkit.probes.agent import config
+from meshkit.probes.pod import config
 
 CHART = "mesh-probe-schedule"
 

@@ -5,10 +5,10 @@ import subprocess
 
 import pytest
 
-from meshkit.backends.base.deployer import Installation, ReleaseName
-from meshkit.backends.helm_deployer import HelmDeployer
+from meshkit.base.errors import UsageError
+from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.clusters.backends.helm_deployer import HelmDeployer
 from meshkit.deploy import release_values, value_settings
-from meshkit.errors import UsageError
 
 TEMPLATE = """\
 {{- define "show" }}

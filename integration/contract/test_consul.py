@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from clusters import CONSUL_VERSION, Lab, needs
 from federation.mesh import NAME, Mesh
+from lab_clusters import CONSUL_VERSION, Lab, needs
 
 from contracts.consul import ConsulContract
-from meshkit.backends.base.consul import Consul
-from meshkit.consul.capabilities import LEADERSHIP_TRANSFER
-from meshkit.events import ignore
-from meshkit.federation import connections
-from meshkit.federation.state.state_directory import State
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.events import ignore
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.state.state_directory import State
 
 pytestmark = pytest.mark.lab
 

@@ -4,9 +4,9 @@ import pytest
 from bench.release_app import create_chart
 
 from contracts.deployer import DeployerContract
-from meshkit.backends.base.deployer import ReleaseName
-from meshkit.backends.helm_deployer import HelmDeployer
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends.base.deployer import ReleaseName
+from meshkit.clusters.backends.helm_deployer import HelmDeployer
+from meshkit.clusters.backends.kube import KubeClient
 
 
 class TestHelmDeployer(DeployerContract):

@@ -7,12 +7,12 @@ import time
 from collections.abc import Callable
 
 import pytest
-from clusters import CONSUL_IMAGE, Lab
+from lab_clusters import CONSUL_IMAGE, Lab
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
-from meshkit.kubernetes import is_ready
+from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
+from meshkit.base.kubernetes import is_ready
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab

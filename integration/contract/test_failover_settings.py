@@ -11,10 +11,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import local_envoy
 import pytest
 
-from meshkit.config.helm_values import merge
-from meshkit.consul import failover
-from meshkit.expose.pod.envoy_parts import create_address, create_extension
+from meshkit.base.config.helm_values import merge
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul import failover
+from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
 
 
 class Handler(BaseHTTPRequestHandler):

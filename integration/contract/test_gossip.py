@@ -7,8 +7,8 @@ import json
 import pytest
 from federation.mesh import NAMESPACE, Mesh
 
-from meshkit.backends import gossip
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends import gossip
+from meshkit.clusters.backends.kube import KubeClient
 
 pytestmark = pytest.mark.lab
 

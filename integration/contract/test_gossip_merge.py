@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.backends import forward, gossip
+from meshkit.clusters.backends import forward, gossip
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.pki.material import GossipKey
+from meshkit.mesh.pki.material import GossipKey
 
 pytestmark = pytest.mark.lab  # for its Consul
 TIMEOUT_S = 120

@@ -10,15 +10,15 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from clusters import Lab
+from lab_clusters import Lab
 
 from contracts.helm import NAME, HelmContract, Probe
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.helm import HelmClient
-from meshkit.backends.kube import KubeClient
-from meshkit.federation.install import charts
-from meshkit.kubernetes import REVISION_LABEL
+from meshkit.base.kubernetes import REVISION_LABEL
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
+from meshkit.mesh.federation.install import charts
 
 pytestmark = pytest.mark.lab
 

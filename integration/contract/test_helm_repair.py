@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import Lab, pod
+from lab_clusters import Lab, pod
 
-from meshkit.backends.helm import HelmClient
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import REVISION_LABEL
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import REVISION_LABEL
+from meshkit.clusters.backends.helm import HelmClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -7,12 +7,12 @@ from datetime import datetime
 from http.client import HTTPConnection, HTTPResponse
 
 import pytest
-from clusters import Lab
+from lab_clusters import Lab
 
 from contracts.kube import KubeContract
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
+from meshkit.base.errors import ForbiddenError, MeshkitError, NoResponseError, UnreachableError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 
 pytestmark = pytest.mark.lab
 

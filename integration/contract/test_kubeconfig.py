@@ -20,9 +20,9 @@ import yaml
 
 from fakes.servers import CertificateFiles
 from fakes.strict_tls import make_strict
-from meshkit.backends.helm import HelmClient
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
 
 CANARY = "canary-4711"

@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 import yaml
-from clusters import Lab
+from lab_clusters import Lab
 
-from meshkit.backends.helm import HelmClient
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import ForbiddenError
+from meshkit.base.errors import ForbiddenError
+from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -5,10 +5,10 @@ from datetime import datetime, timedelta
 import pytest
 from urllib3.exceptions import ProtocolError
 
-from meshkit.backends import api_client
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import ConflictError, LostConnectionError
+from meshkit.base.errors import ConflictError, LostConnectionError
+from meshkit.clusters.backends import api_client
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from meshkit.backends.helm import encode_values
-from meshkit.errors import UsageError
-from meshkit.federation.mesh_yaml.build import load
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml import loader as yaml_loader
+from meshkit.base.yaml.text import dump_yaml
+from meshkit.clusters.backends.helm import encode_values
 from meshkit.lab.toolchain import tool
-from meshkit.yaml import loader as yaml_loader
-from meshkit.yaml.text import dump_yaml
+from meshkit.mesh.federation.mesh_yaml.build import load
 
 MESH = "datacenters:\n  aks: {context: aks}\n  eks:\n    context: eks\n    values:\n"
 SCALARS = """

@@ -4,10 +4,10 @@ from collections import defaultdict
 
 from datapath.mesh import CALLER, NAMESPACE, Mesh, create_slice, reserve_port
 
-from meshkit.exports.controller.documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
-from meshkit.exports.controller.merge import merge
-from meshkit.model.exposure import Place
-from meshkit.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.base.model.exposure import Place
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.services.exports.pod.documents import CLUSTER_SET_IP, HEADLESS, Entry, Port
+from meshkit.services.exports.pod.merge import merge
 
 
 class ExportedMesh(Mesh):

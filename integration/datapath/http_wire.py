@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 
 from datapath.mesh import WAIT_S, reserve_port
 
-from meshkit.expose.pod.names import ERROR_HEADER
+from meshkit.services.expose.pod.names import ERROR_HEADER
 
 DATE = "Date: Thu, 01 Jan 2026 00:00:00 GMT"
 HOP_BY_HOP = ("connection", "keep-alive", "transfer-encoding")

@@ -5,7 +5,7 @@ import json
 
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from meshkit.model.exposure import Jwt
+from meshkit.base.model.exposure import Jwt
 
 ISSUER = "https://login.example"
 

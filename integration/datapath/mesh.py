@@ -25,16 +25,16 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from datapath.sockets import WAIT_S
 
-from meshkit.expose import proxy_config
-from meshkit.expose.planning.configs import get_identity
-from meshkit.expose.pod import envoy
-from meshkit.expose.pod.endings import LOG, LOG_OPTIONS
-from meshkit.expose.pod.envoy_parts import create_address, create_extension
-from meshkit.expose.pod.names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
+from meshkit.base.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
+from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.services.expose import proxy_config
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod import envoy
+from meshkit.services.expose.pod.endings import LOG, LOG_OPTIONS
+from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
+from meshkit.services.expose.pod.names import DEFAULT_LIMITS, MEMORY_VARIABLE, NEW_PORT_NAME, PROXY
 
 TRUST_DOMAIN = "test.consul"
 NAMESPACE = "shop"
@@ -326,7 +326,7 @@ class Mesh(ExitStack):
         return exposure
 
     def _start(self, place):
-        code = self._code.get(place.datacenter, Path(proxy_config.__file__).parents[2])
+        code = self._code.get(place.datacenter, Path(proxy_config.__file__).parents[3])
         folder = self._folder / f"{place.datacenter}-{place.namespace}"
         pod = Pod(folder, place, code, self.limits["memory_bytes"], tests_applications=self.tests_applications)
         self.pods[place] = self.enter_context(pod.run())

@@ -7,12 +7,20 @@ import json
 import os
 import sys
 import threading
+from importlib import import_module
+from pathlib import Path
 
-from meshkit.expose.pod import names
+import meshkit
 
+# Up to version 0.3.0, the package was at the top level.
+PACKAGE = "meshkit.services.expose.pod" if Path(meshkit.__path__[0], "services").exists() else "meshkit.expose.pod"
+names = import_module(f"{PACKAGE}.names")
 vars(names).update(json.loads(sys.argv[1]))
 
-from meshkit.expose.pod import agent, envoy, envoy_listeners, pages, readers, view  # noqa: E402 - they copy the ports
+# These modules copy the ports.
+agent, envoy, envoy_listeners, pages, readers, view = (
+    import_module(f"{PACKAGE}.{name}") for name in ("agent", "envoy", "envoy_listeners", "pages", "readers", "view")
+)
 
 
 def watch_nothing(*_, **__):

@@ -10,7 +10,7 @@ from datapath.sockets import Balancer
 from datapath.web_pods import get, run_pods
 
 import meshkit
-from meshkit.expose.pod.names import DEFAULT_LIMITS
+from meshkit.services.expose.pod.names import DEFAULT_LIMITS
 
 CODE = Path(meshkit.__file__).parents[1]
 

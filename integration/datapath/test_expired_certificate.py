@@ -12,7 +12,7 @@ from datapath.http2_wire import head, open_session
 from datapath.mesh import CALLER, Authority, Mesh, reserve_port, wait_for
 from datapath.sockets import WAIT_S, Server, assert_open
 
-from meshkit.model.exposure import ExposedPort, Member, Place
+from meshkit.base.model.exposure import ExposedPort, Member, Place
 
 EXPIRED = timedelta(minutes=-1)
 

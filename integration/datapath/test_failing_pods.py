@@ -9,8 +9,8 @@ from datapath.mesh import Mesh, reserve_port, wait_for
 from datapath.sockets import WAIT_S
 from datapath.web_pods import HANG, get, run_pods
 
-from meshkit.expose.pod.failing_pods import FIRST_REST_S
 from meshkit.lab.waiting import wait_until
+from meshkit.services.expose.pod.failing_pods import FIRST_REST_S
 
 PATHS = map("/{}".format, count())
 

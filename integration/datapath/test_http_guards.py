@@ -9,9 +9,9 @@ from datapath.http_cases import CHUNKED, Exchange
 from datapath.http_differences import UPGRADE
 from datapath.http_wire import Server, build, chunk, connect, exchange, find_error, request, response, talk
 
-from meshkit.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER
-from meshkit.expose.pod.envoy_routes import ATTEMPT_HEADER, FAIL_HEADER
-from meshkit.expose.pod.names import SERVICE_HEADER
+from meshkit.services.expose.pod.envoy_http import KEPT, NO_RETRY_HEADER
+from meshkit.services.expose.pod.envoy_routes import ATTEMPT_HEADER, FAIL_HEADER
+from meshkit.services.expose.pod.names import SERVICE_HEADER
 
 HIDDEN = request("GET /hidden")
 AMBIGUOUS = {

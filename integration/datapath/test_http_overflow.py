@@ -12,7 +12,7 @@ from datapath.http_differences import UPGRADE
 from datapath.http_wire import Server, chunk, connect, exchange, find_error, request, response, summarize
 from datapath.mesh import Mesh
 
-from meshkit.expose.pod.envoy_routes import ATTEMPT_HEADER, OVERFLOW_BODY_BYTES
+from meshkit.services.expose.pod.envoy_routes import ATTEMPT_HEADER, OVERFLOW_BODY_BYTES
 
 DATACENTERS = ("eks", "gke", "doks")
 OVERFLOW = {"overflow": (429, 503)}

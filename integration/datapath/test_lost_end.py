@@ -12,7 +12,7 @@ import pytest
 from datapath.mesh import Mesh, wait_for
 from datapath.sockets import Server
 
-from meshkit.expose.proxy_objects import PROGRAM
+from meshkit.services.expose.proxy_objects import PROGRAM
 
 pytestmark = pytest.mark.long
 SIZES = range(300_000, 400_000, 23)
@@ -22,7 +22,7 @@ SILENCE_S = 20
 def copy_with_tiny_buffers(folder):
     with zipfile.ZipFile(io.BytesIO(PROGRAM.archive)) as archive:
         archive.extractall(folder)
-    with (folder / "meshkit/expose/pod/envoy_parts.py").open("a") as file:
+    with (folder / "meshkit/services/expose/pod/envoy_parts.py").open("a") as file:
         file.write('UNSENT_LIMIT["int_value"] = RECEIVE_BUFFER["int_value"] = 2000\n')
     return folder
 

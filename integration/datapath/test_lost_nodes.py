@@ -10,7 +10,7 @@ from datapath.http_programs import run_python
 from datapath.mesh import CALLER, NAMESPACE, Link, Mesh, wait_for
 from datapath.sockets import WAIT_S, Balancer, Server, assert_open
 
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from datapath.mesh import read_json, wait_for
 from datapath.sockets import WAIT_S, Server, assert_open, describe, receive
 from datapath.web_pods import run_pods
 
-from meshkit.expose.pod.envoy_serving import OLD_CALLERS
+from meshkit.services.expose.pod.envoy_serving import OLD_CALLERS
 
 
 @pytest.fixture

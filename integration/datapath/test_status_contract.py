@@ -9,11 +9,11 @@ from datapath.mesh import Mesh
 from fakes.backends import replace_backends
 from fakes.proxies import FakeProxies
 from meshkit import Fleet
-from meshkit.expose import proxy_status
-from meshkit.expose.pod.names import DRAINED, READY
-from meshkit.expose.pod.status import DestinationStatus, ProxyStatus
-from meshkit.federation import runner
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
+from meshkit.mesh.federation import runner
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod.names import DRAINED, READY
+from meshkit.services.expose.pod.status import DestinationStatus, ProxyStatus
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ import pytest
 from datapath.mesh import CALLER, WAIT_S, Mesh, reserve_port, wait_for
 from datapath.sockets import Server, assert_open, describe, receive, reset
 
-from meshkit.expose.planning.configs import get_identity
-from meshkit.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
-from meshkit.expose.pod.names import CLOSED
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod.envoy_parts import ANY_TCP_PORT, get_alpn
+from meshkit.services.expose.pod.names import CLOSED
 
 NOTHING = describe(b"")
 

@@ -2,7 +2,6 @@
 
 import pytest
 from exports.teams import TURN_ON, install_team
-
 from expose import databases
 
 

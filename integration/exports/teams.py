@@ -5,12 +5,12 @@ import re
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from clusters import Lab
-from federation.mesh import wait_for
-
 from expose import apps, databases
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from federation.mesh import wait_for
+from lab_clusters import Lab
+
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.concurrent_calls import call_each
 
 GUIDE = (databases.GUIDES / "service-exports.md").read_text()
 TURN_ON, EXPORT, OPERATE, TURN_OFF = re.findall(r"(?s)```sh\n(.*?)```", GUIDE)

@@ -5,15 +5,15 @@ import re
 import pytest
 import yaml
 from bench.stateful_sets import create_members
-from clusters import pod
+from exports import teams
 from exports.teams import BANK, HTTP, SHOP, create_export, create_service, get_host
 from exports.test_teams import wait_for_problem
+from expose import apps
 from federation.mesh import wait_for
+from lab_clusters import pod
 from plain import real_servers
 
-from exports import teams
-from expose import apps
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 
 pytestmark = pytest.mark.lab
 

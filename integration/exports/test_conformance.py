@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from meshkit.events import ignore
+from meshkit.base.events import ignore
 from meshkit.lab import images, toolchain
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.timeout(3600)]

@@ -6,18 +6,18 @@ import time
 from contextlib import closing, suppress
 
 import pytest
-from clusters import CUTS_LINKS
-from exports.teams import HTTP, REDIS, SHOP, get_host
-from federation.mesh import wait_for
-
 from exports import teams
+from exports.teams import HTTP, REDIS, SHOP, get_host
 from expose import databases
-from meshkit.backends.kube_paths import build_path
-from meshkit.exports.controller.inventory import WATCHES
-from meshkit.exports.controller.reconciler import Reconciler
-from meshkit.kubernetes import MANAGED_SELECTOR
-from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.pods.inside.kubernetes import ApiClient
+from federation.mesh import wait_for
+from lab_clusters import CUTS_LINKS
+
+from meshkit.base.kubernetes import MANAGED_SELECTOR
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.pod.kubernetes import ApiClient
+from meshkit.clusters.backends.kube_paths import build_path
+from meshkit.services.exports.pod.inventory import WATCHES
+from meshkit.services.exports.pod.reconciler import Reconciler
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

@@ -1,11 +1,10 @@
 """Recover the primary of a federation that has ServiceExports."""
 
 import pytest
-from clusters import STRICT
 from exports.teams import get_host
-from federation.mesh import wait_for
-
 from expose import apps
+from federation.mesh import wait_for
+from lab_clusters import STRICT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

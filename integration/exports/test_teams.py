@@ -7,17 +7,17 @@ import tarfile
 import pytest
 import yaml
 from bench.stateful_sets import create_members
+from exports import teams
 from exports.teams import BANK, CONTROLLER_USER, HTTP, REDIS, SHOP, create_export, create_service, get_host
+from expose import apps, databases, test_streams
 from federation.mesh import wait_for, writes
 from pasting.shell import paste
 from ui.test_lab import read_overview, serve
 
-from exports import teams
-from expose import apps, databases, test_streams
-from meshkit.expose.pod.names import AGENT_PORT, IMPORT_LABEL
-from meshkit.expose.proxy_objects import SELECTOR
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.lab import toolchain
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.services.expose.pod.names import AGENT_PORT, IMPORT_LABEL
+from meshkit.services.expose.proxy_objects import SELECTOR
 
 pytestmark = pytest.mark.lab
 

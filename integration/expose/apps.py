@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from clusters import Lab, pod
 from federation.mesh import wait_for
+from lab_clusters import Lab, pod
 
-from meshkit.events import ignore
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.base.events import ignore
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab import images, toolchain
 
 IMAGE = "meshkit.local/applications:1"

@@ -4,9 +4,8 @@ import json
 
 import pytest
 from bench import stateful_sets
-from federation.mesh import wait_for
-
 from expose import apps
+from federation.mesh import wait_for
 
 pytestmark = pytest.mark.lab
 SPACE = "ring"

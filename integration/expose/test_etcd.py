@@ -13,10 +13,10 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from clusters import pod
-from federation.mesh import wait_for
-
 from expose import apps, databases, etcd_program
+from federation.mesh import wait_for
+from lab_clusters import pod
+
 from meshkit.lab import images
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -10,8 +10,8 @@ from federation.mesh import wait_for
 from pasting.shell import paste
 
 from hint_commands import find_commands
-from meshkit.expose.planning.configs import get_identity
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
+from meshkit.services.expose.planning.configs import get_identity
 
 pytestmark = pytest.mark.lab
 STATUS = "curl -s -m 20 -o /dev/null -w '%{http_code}'"

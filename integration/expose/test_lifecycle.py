@@ -1,9 +1,9 @@
 """Test that exposures survive operations on the federation."""
 
 import pytest
-from clusters import STRICT
 from expose.apps import CALLING, SERVING, Store
 from federation.mesh import wait_for
+from lab_clusters import STRICT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -7,14 +7,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from clusters import pod
 from expose.apps import CALLING, RESTRICTED, SERVING
 from federation.mesh import wait_for
 from kubernetes.utils.quantity import parse_quantity
+from lab_clusters import pod
 
-from meshkit.consul.envoy import GATEWAY_LISTENER
-from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.lab import images, toolchain
+from meshkit.mesh.consul.envoy import GATEWAY_LISTENER
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 
 pytestmark = pytest.mark.lab
 

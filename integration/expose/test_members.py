@@ -5,11 +5,11 @@ import re
 
 import pytest
 from bench import stateful_sets
+from expose import databases
 from expose.apps import Store, build_image, create_pod
 from federation.mesh import wait_for
 from pasting.shell import paste
 
-from expose import databases
 from hint_commands import find_commands
 
 pytestmark = pytest.mark.lab

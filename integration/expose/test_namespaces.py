@@ -6,7 +6,7 @@ import pytest
 from expose.apps import SERVING
 from federation.mesh import wait_for
 
-from meshkit.expose.pod.names import RULES
+from meshkit.services.expose.pod.names import RULES
 
 pytestmark = pytest.mark.lab
 

@@ -3,9 +3,9 @@
 import pytest
 import yaml
 from bench import stateful_sets
-from clusters import WEB_PORT, service, web
 from expose.accounts import EXAMPLE, log_in, use_exposer
 from federation.mesh import wait_for
+from lab_clusters import WEB_PORT, service, web
 
 pytestmark = pytest.mark.lab
 

@@ -4,11 +4,10 @@ import time
 
 import pytest
 from bench import stateful_sets
-from clusters import CUTS_LINKS
-from federation.mesh import wait_for
-from plain import real_servers
-
 from expose import databases
+from federation.mesh import wait_for
+from lab_clusters import CUTS_LINKS
+from plain import real_servers
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 SPACE = "ledger"

@@ -5,11 +5,10 @@ from contextlib import contextmanager
 
 import pytest
 from bench import stateful_sets
-from clusters import CUTS_LINKS
+from expose import databases
 from expose.apps import Store, build_image, create_pod
 from federation.mesh import wait_for
-
-from expose import databases
+from lab_clusters import CUTS_LINKS
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 SPACE = "data"

@@ -4,12 +4,12 @@ import json
 from pathlib import Path
 
 import pytest
-from clusters import pod
 from datapath.sockets import Server
 from datapath.tcp_scripts import play
 from expose.apps import CALLING, RESTRICTED, SERVING
 from expose.scripts_program import PORT, create_lab_script
 from federation.mesh import wait_for
+from lab_clusters import pod
 
 from meshkit.lab import images
 

@@ -8,14 +8,14 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAME, SETTLED_S, Mesh, wait_for
+from lab_clusters import Lab
 
-from meshkit.events import ignore
-from meshkit.federation import connections, server_reload
-from meshkit.federation.state.state_directory import State
-from meshkit.federation.steps import certificates
-from meshkit.pki import profiles
+from meshkit.base.events import ignore
+from meshkit.mesh.federation import connections, server_reload
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.steps import certificates
+from meshkit.mesh.pki import profiles
 
 VALIDITY = timedelta(seconds=5)
 """Lifetime of a certificate that expires during a test. Servers load the certificate even after that time."""

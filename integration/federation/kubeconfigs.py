@@ -9,15 +9,15 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from clusters import Lab
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
+from lab_clusters import Lab
 
-from meshkit.backends.base.kube import Permission
-from meshkit.federation.preflight.cluster_facts import get_required_permissions
+from meshkit.clusters.backends.base.kube import Permission
 from meshkit.lab import cluster_registry
+from meshkit.mesh.federation.preflight.cluster_facts import get_required_permissions
 
 ENDED = datetime(2026, 1, 2, tzinfo=UTC)
 ACCOUNT = "federator"

@@ -15,10 +15,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from clusters import Lab
+from lab_clusters import Lab
 
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import DeadlineError
+from meshkit.base.errors import DeadlineError
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
 
 NAME = "mesh"

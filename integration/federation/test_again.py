@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from clusters import Lab, service
 from federation.mesh import INTERRUPTED, NAMESPACE, VERIFYING, Mesh
+from lab_clusters import Lab, service
 
 from meshkit.lab import cluster_registry
 

@@ -10,11 +10,11 @@ import handwriting
 import pytest
 import sidecar_pair
 from browser import Browser, browser
-from clusters import CUTS_LINKS, needs
 from federation.mesh import Mesh, wait_for
+from lab_clusters import CUTS_LINKS, needs
 from sidecar_pair import CLIENT, SERVER
 
-from meshkit.consul.capabilities import ENVOY_EXTENSIONS
+from meshkit.mesh.consul.capabilities import ENVOY_EXTENSIONS
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 CLOUDS = "return [...document.querySelectorAll('#history li')].map((each) => each.textContent)"

@@ -3,18 +3,18 @@
 import json
 
 import pytest
-from clusters import CONSUL_VERSION
 from federation.mesh import NAME, SERVER, SETTLED_S, wait_for
+from lab_clusters import CONSUL_VERSION
 
-from meshkit.consul import capabilities
-from meshkit.errors import UnreachableError
-from meshkit.events import ignore
-from meshkit.expose import registration
-from meshkit.expose.planning.configs import get_identity
-from meshkit.federation import connections
-from meshkit.federation.state.state_directory import State
-from meshkit.model.exposure import Place
-from meshkit.trace.exposed.collect.gateway_routes import read_routes
+from meshkit.base.errors import UnreachableError
+from meshkit.base.events import ignore
+from meshkit.base.model.exposure import Place
+from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
+from meshkit.mesh.consul import capabilities
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.services.expose import registration
+from meshkit.services.expose.planning.configs import get_identity
 
 pytestmark = pytest.mark.lab
 

@@ -18,12 +18,12 @@ from pathlib import Path
 import pytest
 
 from contracts.consul import ConsulContract
-from meshkit.backends.base.consul import Consul
-from meshkit.backends.consul import ConsulClient
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.consul import ConsulClient
 from meshkit.lab.waiting import wait_until
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 IMAGE = "hashicorp/consul:1.22.7"
 DATACENTER = "aks"

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import needs
 from federation.mesh import Mesh, wait_for
+from lab_clusters import needs
 
-from meshkit.consul.capabilities import LEADERSHIP_TRANSFER
+from meshkit.mesh.consul.capabilities import LEADERSHIP_TRANSFER
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from clusters import CUTS_LINKS
 from federation.mesh import Mesh, wait_for
+from lab_clusters import CUTS_LINKS
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 

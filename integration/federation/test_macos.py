@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
-from clusters import FIRST, SECOND, pod, service, web
 from federation.mesh import REQUEST, Mesh, wait_for
+from lab_clusters import FIRST, SECOND, pod, service, web
 
 from macos import simulation
 from meshkit.probes.control.local_limits import ACCURACY

@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 from bystander import watch
-from clusters import STRICT
 from federation.mesh import Mesh, wait_for, writes
+from lab_clusters import STRICT
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import pod
 from federation.mesh import NAMESPACE, Mesh, wait_for, writes
+from lab_clusters import pod
 from probes.scraper import Prometheus, start_prometheus
 
 from charts.rendering import CHARTS, find, meshkit_values, render
-from meshkit.backends.kube import KubeClient
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.clusters.backends.kube import KubeClient
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

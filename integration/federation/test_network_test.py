@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import CONSUL_IMAGE
 from federation.mesh import NAMESPACE, Mesh, wait_for
+from lab_clusters import CONSUL_IMAGE
 
-from meshkit.consul.names import NETWORK_TEST
-from meshkit.federation.charts.official.network_objects import LISTENER, WEBHOOK_KIND
-from meshkit.federation.manifests import FEDERATION_CONFIGMAP
-from meshkit.federation.preflight import admission
+from meshkit.mesh.consul.names import NETWORK_TEST
+from meshkit.mesh.federation.charts.official.network_objects import LISTENER, WEBHOOK_KIND
+from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP
+from meshkit.mesh.federation.preflight import admission
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -12,12 +12,12 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAMESPACE, Mesh, writes
+from lab_clusters import Lab
 
 from fakes import installations
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
 
 pytestmark = [pytest.mark.lab, pytest.mark.destroys_federation]
@@ -106,7 +106,7 @@ def federate_at_once(*machines: Mesh) -> None:
 
 
 def test_one_of_two_runs_at_the_same_moment_succeeds(federated: Mesh, second: Mesh) -> None:
-    # tests/federation/test_lock.py makes two runs overlap, and checks that only one of them writes.
+    # tests/mesh/federation/test_lock.py makes two runs overlap, and checks that only one of them writes.
     federate_at_once(federated, second)
 
 

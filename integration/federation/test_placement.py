@@ -6,19 +6,19 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from clusters import Lab
+from lab_clusters import Lab
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.backends.kube import KubeClient
-from meshkit.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
-from meshkit.events import Event, Note
-from meshkit.federation import connections
-from meshkit.federation.context import Context
-from meshkit.federation.desired import defaults
-from meshkit.federation.install import releases
-from meshkit.federation.state.state_directory import State
+from meshkit.base.events import Event, Note
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.state.state_directory import State
 
 pytestmark = pytest.mark.lab
 

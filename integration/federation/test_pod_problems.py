@@ -8,17 +8,17 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from clusters import Lab, pod
+from lab_clusters import Lab, pod
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.backends.clock import SystemClock
-from meshkit.backends.kube import KubeClient
-from meshkit.events import ignore
-from meshkit.federation.pod_rules import CONSUL_PODS
-from meshkit.fleet import pods, refused_pods
-from meshkit.fleet.pods import PodError, PodWatcher
+from meshkit.base.events import ignore
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import pods, refused_pods
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.pods import PodError, PodWatcher
 from meshkit.lab.waiting import wait_until
-from meshkit.model.federation import Datacenter
+from meshkit.mesh.federation.pod_rules import CONSUL_PODS
 
 pytestmark = pytest.mark.lab
 

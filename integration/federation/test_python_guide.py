@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from clusters import FIRST, LONGEST_S, SECOND
+from lab_clusters import FIRST, LONGEST_S, SECOND
 
 pytestmark = pytest.mark.lab
 GUIDE = (Path(__file__).parents[2] / "docs/guides/python.md").read_text()

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import STRICT, Lab
 from federation.mesh import Mesh, wait_for
+from lab_clusters import STRICT, Lab
 
 from meshkit.lab import toolchain
 

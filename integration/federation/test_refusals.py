@@ -12,15 +12,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from clusters import Lab
-from federation.mesh import NAMESPACE, Mesh
-
 from federation import kubeconfigs
-from meshkit.backends.base.kube import Permission
-from meshkit.federation.state.state_directory import State
+from federation.mesh import NAMESPACE, Mesh
+from lab_clusters import Lab
+
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.kube import Permission
 from meshkit.lab import command
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.pki import profiles
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.pki import profiles
 
 pytestmark = pytest.mark.lab
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from federation.mesh import Mesh
+from lab_clusters import Lab
 
 pytestmark = pytest.mark.lab
 

@@ -13,12 +13,12 @@ import pytest
 import yaml
 from federation.mesh import NAME, NAMESPACE, PROBE, SETTLED_S, Mesh, wait_for
 
-from meshkit.consul.names import GATEWAY, probe_service
-from meshkit.events import Event, Note
-from meshkit.federation import components, connections
-from meshkit.federation.install import workloads
-from meshkit.federation.state.state_directory import State
+from meshkit.base.events import Event, Note
 from meshkit.lab import toolchain
+from meshkit.mesh.consul.names import GATEWAY, probe_service
+from meshkit.mesh.federation import components, connections
+from meshkit.mesh.federation.install import workloads
+from meshkit.mesh.federation.state.state_directory import State
 
 pytestmark = pytest.mark.lab
 

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import LONGEST_S, PAIR
+from lab_clusters import LONGEST_S, PAIR
 
 import image_files
 from meshkit import __version__
-from meshkit.pods import libraries
+from meshkit.clusters.programs import libraries
 
 pytestmark = pytest.mark.slow
 

@@ -12,11 +12,11 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from clusters import GO_RUNTIME, Lab
 from federation.mesh import wait_for
+from lab_clusters import GO_RUNTIME, Lab
 
-from meshkit.federation.gitops.flux import NAMESPACE
 from meshkit.lab import cluster_registry, command, network, toolchain
+from meshkit.mesh.federation.gitops.flux import NAMESPACE
 
 MODULE = toolchain.Module(
     "flux",

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from clusters import Lab
 from federation.mesh import wait_for
 from gitops.flux_controllers import GIT_PORT
+from lab_clusters import Lab
 
-from meshkit.errors import DeadlineError
-from meshkit.federation.gitops.flux import NAMESPACE
+from meshkit.base.errors import DeadlineError
+from meshkit.mesh.federation.gitops.flux import NAMESPACE
 
 BRANCH = "live"
 FOLDER = "clouds/rendered"

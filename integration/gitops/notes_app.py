@@ -7,9 +7,9 @@ import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from clusters import CONSUL_IMAGE
 from federation.mesh import wait_for
 from gitops.flux_repository import FluxRepository
+from lab_clusters import CONSUL_IMAGE
 
 PICTURE = "By default, Flux drops files with the names of pictures and archives."
 TEMPLATE = """\

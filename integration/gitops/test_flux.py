@@ -12,15 +12,15 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import Lab
 from exports.teams import REDIS, get_host, install_team
 from federation.mesh import NAMESPACE, Mesh, wait_for
 from gitops import flux_controllers
 from gitops.flux_repository import FluxRepository
 from gitops.notes_app import PICTURE, Notes
+from lab_clusters import Lab
 
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.lab import toolchain
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

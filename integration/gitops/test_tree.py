@@ -9,9 +9,9 @@ import pytest
 import yaml
 
 from fakes.federation import FakeFederation
-from meshkit.federation.gitops import files, rendering
-from meshkit.federation.gitops.rendering import Repository
 from meshkit.lab import toolchain
+from meshkit.mesh.federation.gitops import files, rendering
+from meshkit.mesh.federation.gitops.rendering import Repository
 
 GIVEN = {"aks": "203.0.113.1", "eks": "203.0.113.2"}
 

@@ -14,9 +14,9 @@ from typing import Any
 
 from hashicorp.pair import DATACENTERS, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
 
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
-from meshkit.pki.material import GossipKey, Token
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
+from meshkit.mesh.pki.material import GossipKey, Token
 
 RELEASE, GATEWAY, PORT = "consul", "consul-mesh-gateway", 443
 CA, GOSSIP, SERVER, BOOTSTRAP, REPLICATION = "mk-ca", "mk-gossip", "mk-server", "mk-bootstrap", "mk-replication"

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from types import FrameType
 
 import pytest
-from clusters import WAN
 from hashicorp import apps, byhand, images
 from hashicorp.given import WITHOUT_CHART, Given, WrongError, given
 from hashicorp.pair import FIREWALL, Official, open_lab, users_kubeconfig
+from lab_clusters import WAN
 
 WRONG = 2
 """Exit code if an environment variable is invalid or a cluster can't be used."""

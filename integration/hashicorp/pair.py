@@ -15,13 +15,13 @@ from typing import Any
 
 import yaml
 from bystander import watch
-from clusters import Lab
 from hashicorp.given import Given
+from lab_clusters import Lab
 
-from meshkit.consul import images
-from meshkit.errors import DeadlineError
+from meshkit.base.errors import DeadlineError
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul import images
 
 NAMESPACE = "consul"
 PRIMARY, SECONDARY = DATACENTERS = ("aks", "eks")

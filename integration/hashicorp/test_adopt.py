@@ -9,8 +9,8 @@ import pytest
 from hashicorp import byhand
 from hashicorp.pair import NAMESPACE, PRIMARY, Official, wait_for
 
-from meshkit.consul.names import INJECTOR
-from meshkit.pki.authority import CERTIFICATE_END, Authority
+from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.pki.authority import CERTIFICATE_END, Authority
 
 pytestmark = [pytest.mark.official, pytest.mark.slow]
 

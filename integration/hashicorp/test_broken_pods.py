@@ -14,7 +14,7 @@ import pytest
 import yaml
 from hashicorp.pair import NAMESPACE, PRIMARY, SECONDARY, Official
 
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
 
 pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 

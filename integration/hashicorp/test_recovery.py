@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import WAN
 from federation.mesh import Mesh
 from hashicorp import apps
 from hashicorp.pair import FIREWALL, NAMESPACE, PRIMARY, SECONDARY, Official, wait_for
+from lab_clusters import WAN
 
-from meshkit.consul.names import CA, TOKENS
-from meshkit.pki import inspect
+from meshkit.mesh.consul.names import CA, TOKENS
+from meshkit.mesh.pki import inspect
 
 pytestmark = [pytest.mark.official, pytest.mark.slow, pytest.mark.usefixtures("federated")]
 

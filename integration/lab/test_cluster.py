@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from clusters import WEB_PORT, Lab, pod, service, web
+from lab_clusters import WEB_PORT, Lab, pod, service, web
 
 from meshkit.lab import cluster_registry, images, toolchain
 from meshkit.lab.waiting import wait_until

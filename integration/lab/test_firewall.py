@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from clusters import WEB_PORT, Lab, pod, service, web
+from lab_clusters import WEB_PORT, Lab, pod, service, web
 
 from meshkit.lab import cluster_registry
 from meshkit.lab.waiting import wait_until

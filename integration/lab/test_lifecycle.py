@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 import yaml
-from clusters import FIRST, Lab, pod
+from lab_clusters import FIRST, Lab, pod
 
 from meshkit.lab import cgroups, cluster_registry, command, configs, isolation, mounts, network
 from meshkit.lab.cluster import is_running

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from clusters import FIRST, SECOND, WEB_PORT, Lab, pod, service, web
+from lab_clusters import FIRST, SECOND, WEB_PORT, Lab, pod, service, web
 
 from meshkit.lab import cluster_registry
 from meshkit.lab.waiting import wait_until

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 import pytest
-from clusters import CUTS_LINKS, WAN, Lab, pod, web
+from lab_clusters import CUTS_LINKS, WAN, Lab, pod, web
 
 from meshkit.lab import cluster_registry, wan
 

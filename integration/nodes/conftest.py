@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
-from clusters import FIRST, SECOND, STRICT, Lab
+from lab_clusters import FIRST, SECOND, STRICT, Lab
 
 NAMES = (f"{FIRST}z", f"{SECOND}z")
 

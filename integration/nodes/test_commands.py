@@ -10,14 +10,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from clusters import service, web
 from federation.mesh import NAMESPACE, Mesh, wait_for
+from lab_clusters import service, web
 from pasting import shell
 
 from hint_commands import find_commands
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.silent_nodes import get_zone
-from meshkit.kubernetes import get_name, is_ready
+from meshkit.base.kubernetes import get_name, is_ready
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.silent_nodes import get_zone
 
 pytestmark = pytest.mark.lab
 

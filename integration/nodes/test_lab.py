@@ -6,9 +6,9 @@ import json
 import re
 
 import pytest
-from clusters import WEB_PORT, pod
+from lab_clusters import WEB_PORT, pod
 
-from meshkit.kubernetes import has_condition
+from meshkit.base.kubernetes import has_condition
 from meshkit.lab import cluster_registry, command, network
 from meshkit.lab.waiting import wait_until
 

@@ -10,19 +10,19 @@ from pathlib import Path
 
 import pytest
 from browser import browser
-from clusters import pod
 from federation.mesh import Mesh
 from kubernetes.utils import parse_quantity
+from lab_clusters import pod
 from probes.scraper import start_prometheus
 from ui.page import show
 
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit import Fleet, UsageError
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
-from meshkit.probes.agent.node_protocol import CONTROL_PORT, METRICS_PORT
-from meshkit.probes.agent.responder import PORT
 from meshkit.probes.control.agent_names import COLLECTOR_SELECTOR
+from meshkit.probes.pod.node_protocol import CONTROL_PORT, METRICS_PORT
+from meshkit.probes.pod.responder import PORT
 
 NAMESPACE = "node-probes"
 TIMEOUT_S = 300

@@ -6,7 +6,7 @@ import json
 from contextlib import contextmanager
 
 import pytest
-from clusters import WEB_PORT, pod, service, web
+from lab_clusters import WEB_PORT, pod, service, web
 
 from meshkit.lab import cluster_registry, network
 from meshkit.lab.command import run

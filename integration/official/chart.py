@@ -10,9 +10,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from clusters import CONSUL_IMAGE
+from lab_clusters import CONSUL_IMAGE
 
-from meshkit.backends.base.kube import Manifest
+from meshkit.clusters.backends.base.kube import Manifest
 
 INJECTOR = "consul-connect-injector"
 LABELS = {"app": "consul", "component": "connect-injector", "release": "consul"}

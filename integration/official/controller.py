@@ -12,9 +12,9 @@ from datetime import UTC, datetime
 
 from fakes.reconcile import reconcile
 from fakes.wan import Store
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.errors import MeshkitError
-from meshkit.federation.charts.official import resources
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.mesh.federation.charts.official import resources
 
 TURN_S = 0.1
 

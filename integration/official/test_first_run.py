@@ -15,12 +15,12 @@ from pathlib import Path
 import pytest
 import yaml
 from bystander import can_create, watch
-from clusters import CONSUL_IMAGE, Lab
 from federation.mesh import Mesh, wait_for
 from hashicorp.given import Given, given
+from lab_clusters import CONSUL_IMAGE, Lab
 
-from meshkit.consul.names import INJECTOR
-from meshkit.federation.charts.official import network, pod_webhook
+from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.federation.charts.official import network, pod_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

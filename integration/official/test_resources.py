@@ -7,27 +7,27 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from clusters import Lab
+from lab_clusters import Lab
 from official import chart, controller
 from official.chart import INJECTOR
 
 from fakes import plans
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.clock import SystemClock
-from meshkit.backends.helm import HelmClient
-from meshkit.backends.kube import KubeClient
-from meshkit.consul import config_entries
-from meshkit.consul.config_entries import Intention
-from meshkit.errors import ConflictError, MeshkitError, NotFoundError
-from meshkit.federation import compare_and_set, runner, service_failover
-from meshkit.federation.charts.official import removal, resource_store, resources, stale_resources
-from meshkit.federation.config_entries import service_intentions, stores
-from meshkit.federation.context import Context
+from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError
+from meshkit.base.model.federation import OFFICIAL_CHART, Datacenter
+from meshkit.base.model.federation_state import ServiceFailover
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.clusters.backends.helm import HelmClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.model.federation import OFFICIAL_CHART, Datacenter
-from meshkit.model.federation_state import ServiceFailover
+from meshkit.mesh.consul import config_entries
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.federation import compare_and_set, runner, service_failover
+from meshkit.mesh.federation.charts.official import removal, resource_store, resources, stale_resources
+from meshkit.mesh.federation.config_entries import service_intentions, stores
+from meshkit.mesh.federation.context import Context
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from clusters import DELAY_S
 from federation.mesh import NAMESPACE
+from lab_clusters import DELAY_S
 from outages.world import SHOP
 
-from meshkit.consul.names import GATEWAY_SELECTOR
 from meshkit.lab import wan
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 RESET = ("-j", "REJECT", "--reject-with", "tcp-reset")

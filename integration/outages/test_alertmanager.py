@@ -12,9 +12,9 @@ import pytest
 from outages.server_program import STATE, Handler
 
 from linux_only import require_programs
+from meshkit.base.pod.client import request
 from meshkit.lab.waiting import wait_until
-from meshkit.pods.inside.client import request
-from meshkit.probes.agent.outages.messages import Sender
+from meshkit.probes.pod.outages.messages import Sender
 
 PROGRAM = "prometheus-alertmanager"
 

@@ -4,8 +4,8 @@ import json
 import time
 
 import pytest
-from clusters import CUTS_LINKS, FIRST, SECOND
 from federation.mesh import NAMESPACE, wait_for
+from lab_clusters import CUTS_LINKS, FIRST, SECOND
 from outages.faults import cut, respond
 from outages.world import CANARY, SHOP, World
 from probes.seen import wait_for_probes

@@ -5,8 +5,8 @@ import subprocess
 import time
 
 import pytest
-from clusters import PREFIX, WORKER, open_lab
 from federation.mesh import wait_for
+from lab_clusters import PREFIX, WORKER, open_lab
 from outages.world import SHOP, World
 
 from meshkit.lab import toolchain

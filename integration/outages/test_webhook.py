@@ -4,8 +4,8 @@ import time
 from dataclasses import replace
 
 import pytest
-from clusters import FIRST
 from federation.mesh import wait_for
+from lab_clusters import FIRST
 from outages.faults import respond
 from outages.world import SHOP, World
 

@@ -8,14 +8,14 @@ from itertools import cycle, islice
 from random import Random
 
 from bench.command import say
-from clusters import PREFIX, WORKER, open_lab
 from federation.mesh import Mesh, wait_for
+from lab_clusters import PREFIX, WORKER, open_lab
 from outages.faults import KINDS, change_link
 from outages.world import World
 
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts
 
 NAMES = (f"{PREFIX}{WORKER}-outage-a", f"{PREFIX}{WORKER}-outage-b")

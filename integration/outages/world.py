@@ -5,17 +5,17 @@ import time
 from contextlib import contextmanager
 from pathlib import Path
 
-from clusters import pod
 from expose.apps import RESTRICTED, Store
 from federation.mesh import NAMESPACE, wait_for
+from lab_clusters import pod
 from tracing.world import program_at
 
 from meshkit import Fleet
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import DeadlineError
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.base.errors import DeadlineError
+from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
 from meshkit.lab import cluster_registry, command
-from meshkit.pods.images import DEFAULT_IMAGE
 
 SHOP = "outages"
 PORT = 8080

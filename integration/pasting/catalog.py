@@ -10,26 +10,26 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from clusters import Lab
 from federation.mesh import NAME, wait_for
+from lab_clusters import Lab
 from pasting import shell
 
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
-from meshkit.checks.check import Violation, fill_hint
-from meshkit.consul.names import GATEWAY_SERVICE, probe_service
-from meshkit.events import ignore
-from meshkit.federation import connections
-from meshkit.federation.context import Context
-from meshkit.federation.observe import observe
-from meshkit.federation.state.state_directory import State
-from meshkit.health.catalog import CHECKS
-from meshkit.runtime import invocation
-from meshkit.trace.cause import Cause, Detection
-from meshkit.trace.hops import ServicePath, ServiceRef
-from meshkit.trace.mesh.causes import MESH_CAUSES
-from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.evidence import Evidence
-from meshkit.trace.mesh.findings import evaluate
+from meshkit.base.events import ignore
+from meshkit.base.process import invocation
+from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.trace.cause import Cause, Detection
+from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
+from meshkit.diagnosis.trace.mesh.collect.gather import Trace
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.mesh.checks.check import Violation, fill_hint
+from meshkit.mesh.consul.names import GATEWAY_SERVICE, probe_service
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.observe import observe
+from meshkit.mesh.federation.state.state_directory import State
 
 TIMEOUT_S = 60.0
 
@@ -90,7 +90,7 @@ def _list_causes(value: str) -> Iterator[Cause[Evidence]]:
     yield from MESH_CAUSES
     known = {text for cause in MESH_CAUSES for text in (cause.fact, cause.symptom, cause.evidence, cause.fix)}
     sample = next(cause for cause in MESH_CAUSES if cause.hop == "destination sidecar")
-    for path in sorted((ROOT / "meshkit/trace/mesh/causes").glob("*.py")):
+    for path in sorted((ROOT / "meshkit/diagnosis/trace/mesh/causes").glob("*.py")):
         for line, text in read_texts(path):
             if text not in known:
                 yield replace(sample, code=f"{path.name}:{line}", fix=text.replace(VALUE, value).replace(QUOTED, value))

@@ -10,12 +10,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from clusters import LONGEST_S, Lab
 from federation.mesh import wait_for
+from lab_clusters import LONGEST_S, Lab
 
-from meshkit.consul.config_entries import INTENTIONS
-from meshkit.federation.context import Context
 from meshkit.lab import toolchain
+from meshkit.mesh.consul.config_entries import INTENTIONS
+from meshkit.mesh.federation.context import Context
 
 KUBECTL = r"kubectl( --kubeconfig \S+)? --context \S+( -n \S+)?"
 MESHKIT = r"meshkit( --kubeconfig \S+)?"

@@ -10,12 +10,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from clusters import FIRST, SECOND, needs
 from federation.mesh import Mesh, wait_for
+from lab_clusters import FIRST, SECOND, needs
 from pasting import catalog
 from pasting.shell import paste
 
-from meshkit.consul.capabilities import ENVOY_EXTENSIONS
+from meshkit.mesh.consul.capabilities import ENVOY_EXTENSIONS
 
 pytestmark = pytest.mark.lab
 

@@ -7,7 +7,7 @@ from plain import proxies
 from plain.world import HERE, SPACE, THERE, container, wait
 
 from fakes.servers import CertificateFiles
-from meshkit.kubernetes import get_value
+from meshkit.base.kubernetes import get_value
 
 DNS = {"ports": [{"port": 53, "protocol": "UDP"}]}
 

@@ -15,8 +15,8 @@ from plain import grpc_program, mongo_program
 from plain.world import HERE, NUMBERS, SPACE, World, wait
 from protocols.servers import find_postgres_program
 
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.lab import images, toolchain
 
 HOST = "shop.example.test"

@@ -15,7 +15,7 @@ from plain.faults import DNS, scaled_to_zero, url
 from plain.world import HERE, LONG_S, SPACE, THERE, container, wait
 
 from meshkit import Fleet
-from meshkit.kubernetes import is_ready
+from meshkit.base.kubernetes import is_ready
 from meshkit.lab import images
 
 pytestmark = pytest.mark.lab

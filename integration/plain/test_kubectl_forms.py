@@ -10,7 +10,7 @@ import yaml
 from plain.faults import DNS
 from plain.world import HERE, RESTRICTED, SPACE, container, wait
 
-from meshkit.kubernetes import get_value
+from meshkit.base.kubernetes import get_value
 
 pytestmark = pytest.mark.lab
 

@@ -11,7 +11,7 @@ from plain.faults import forget_idle, url
 from plain.server_cases import TRUST, postgres, web
 from plain.world import HERE, LONG_S, SPACE, wait
 
-from meshkit.kubernetes import is_ready
+from meshkit.base.kubernetes import is_ready
 
 pytestmark = pytest.mark.lab
 with_real_programs = pytest.mark.usefixtures("real_programs")

@@ -7,14 +7,14 @@ import re
 from pathlib import Path
 
 import pytest
-from clusters import CUTS_LINKS
+from lab_clusters import CUTS_LINKS
 from plain import application as app
 from plain import faults, proxies
 from plain.faults import DNS, tls, url
 from plain.server_cases import CASES as SERVER_CASES
 from plain.world import HERE, SPACE, THERE, wait
 
-from meshkit.trace.plain.causes import PLAIN_CAUSES
+from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

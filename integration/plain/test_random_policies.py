@@ -12,9 +12,9 @@ import pytest
 from plain.world import HERE, SPACE, wait
 
 from fakes.random_policies import APPS, PORTS, create_spec
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.kubernetes import get_name
-from meshkit.trace.plain.policies import Flow, Party, decide
+from meshkit.base.kubernetes import get_name
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.diagnosis.trace.plain.policies import Flow, Party, decide
 
 pytestmark = pytest.mark.lab
 CONNECT = """

@@ -10,13 +10,13 @@ import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from clusters import FIRST, SECOND, Lab
+from lab_clusters import FIRST, SECOND, Lab
 from pasting import shell
 from plain import application
 
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.kubernetes import is_ready
+from meshkit.base.kubernetes import is_ready
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import cluster_registry, images, network, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until

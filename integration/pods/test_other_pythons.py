@@ -14,13 +14,13 @@ from pathlib import Path
 import conda_programs
 import pytest
 
-from meshkit.capture.live import container
-from meshkit.errors import MeshkitError
-from meshkit.expose import proxy_objects
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.capture.live import container
+from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
+from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
-from meshkit.trace.exposed.collect import namespaces, requests
-from meshkit.trace.plain.collect import agent
+from meshkit.services.expose import proxy_objects
 
 pytestmark = pytest.mark.long
 
@@ -37,7 +37,7 @@ PROGRAMS = (
 PACK = """
 import json, pathlib, sys
 sys.path.insert(0, sys.argv[1])
-from meshkit.pods.program import Program
+from meshkit.clusters.programs.program import Program
 for fields in json.loads(sys.argv[2]):
     program = Program(**fields)
     pathlib.Path(f"{program.name}.zip").write_bytes(program.archive)
@@ -70,7 +70,7 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
     run(sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", folder, cwd=ROOT)
     (sdist,) = folder.glob("*.tar.gz")
     run("tar", "-xf", sdist, "--strip-components", "1", cwd=folder)
-    assert not (folder / "meshkit/pods/libraries.zip").exists()
+    assert not (folder / "meshkit/clusters/programs/libraries.zip").exists()
     return folder
 
 

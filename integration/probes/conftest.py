@@ -9,7 +9,7 @@ import pytest
 from federation.mesh import NAMESPACE, Mesh
 
 from charts.rendering import schedule_values
-from meshkit.backends.helm import HelmClient
+from meshkit.clusters.backends.helm import HelmClient
 from meshkit.lab import toolchain
 from meshkit.probes.control import probe_agent, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE

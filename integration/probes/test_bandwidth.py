@@ -12,16 +12,16 @@ from pathlib import Path
 
 import pytest
 from bench import pod_processes
-from clusters import CUTS_LINKS, LONGEST_S, Lab
 from federation.mesh import NAME, Mesh
+from lab_clusters import CUTS_LINKS, LONGEST_S, Lab
 
 from meshkit import BandwidthReport, Event, Fleet
-from meshkit.backends.kube import KubeClient
-from meshkit.consul.names import GATEWAY_SELECTOR
-from meshkit.events import Finished, Started
+from meshkit.base.events import Finished, Started
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]

@@ -10,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from fakes.local_pods import LocalPods
-from meshkit.events import ignore
+from meshkit.base.events import ignore
 from meshkit.lab.command import run
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.proxies import Container

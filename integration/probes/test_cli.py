@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import DELAY_S, FIRST, SECOND
 from federation.mesh import SETTLED_S, Mesh
+from lab_clusters import DELAY_S, FIRST, SECOND
 
 from meshkit.lab.waiting import wait_until
 

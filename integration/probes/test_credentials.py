@@ -5,8 +5,8 @@ import secrets
 import subprocess
 
 import pytest
-from clusters import FIRST
 from federation.mesh import NAMESPACE, wait_for
+from lab_clusters import FIRST
 from outages.world import SHOP, World
 
 from meshkit.lab import toolchain

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from base.protocols.http1_differences import ONLY_H11_ACCEPTS, ONLY_MESHKIT_ACCEPTS
 from linux_only import require_programs
 from meshkit.probes.mechanisms.http import HttpTarget
 from probes import http2_server, responders
 from probes.authority import Authority, Leaf, server_context
 from probes.once import observe
-from protocols.http1_differences import ONLY_H11_ACCEPTS, ONLY_MESHKIT_ACCEPTS
 
 TIMEOUT_S = 60
 OK = b"HTTP/1.1 200 OK\r\n"

@@ -17,7 +17,7 @@ from meshkit.lab import toolchain
 from meshkit.probes.mechanisms.grpc import GrpcTarget
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import http2_server, responders
 from probes.authority import Authority
 from probes.once import observe

@@ -19,10 +19,10 @@ from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe, ProbeTarget, Series
 from probes import responders
-from probes.agent.agents import Agent, until
-from probes.agent.servers import FakeKubernetes, serving
 from probes.authority import Authority, server_context
 from probes.mechanisms.test_dns import answers, server
+from probes.pod.agents import Agent, until
+from probes.pod.servers import FakeKubernetes, serving
 
 pytestmark = pytest.mark.long
 

@@ -92,7 +92,7 @@ def test_ping_socket_works_after_icmp_error(path: Row) -> None:
     code = (
         "import re, socket\n"
         "from pathlib import Path\n"
-        "from meshkit.probes.probe_resources import ProbeResources\n"
+        "from meshkit.probes.transport.probe_resources import ProbeResources\n"
         "rows = lambda: re.findall(r'^Icmp: (.*)', Path('/proc/net/snmp').read_text(), re.M)\n"
         "told = lambda: int(dict(zip(*(row.split() for row in rows())))['InDestUnreachs'])\n"
         "shared, before = ProbeResources().pings(socket.AF_INET, dont_fragment=True), told()\n"

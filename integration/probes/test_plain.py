@@ -13,15 +13,15 @@ from typing import Any
 
 import pytest
 from browser import browser
-from clusters import CUTS_LINKS, DELAY_S, LONGEST_S, Lab
+from lab_clusters import CUTS_LINKS, DELAY_S, LONGEST_S, Lab
 from ui.page import is_down, show
 
 from meshkit import Fleet
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab.waiting import wait_until
-from meshkit.probes.agent import responder
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.plain.temporary_agents import DEADLINE_S
+from meshkit.probes.pod import responder
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import CUTS_LINKS
 from federation.mesh import NAMESPACE, Mesh, wait_for
+from lab_clusters import CUTS_LINKS
 from probes.scraper import Prometheus, prometheus
 
 from charts.rendering import find, meshkit_values, render, with_value

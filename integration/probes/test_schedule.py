@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import CUTS_LINKS, FIRST, SECOND
 from federation.mesh import NAMESPACE, Mesh, wait_for, writes
+from lab_clusters import CUTS_LINKS, FIRST, SECOND
 from probes.seen import Seen, Series, probe, results, wait_for_probes
 
 from meshkit.lab import command
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

@@ -7,13 +7,13 @@ from contextlib import ExitStack
 import pytest
 from datapath.mesh import WAIT_S, wait_for
 from datapath.programs import HOST, call_redis
+from protocols import servers
 from protocols.servers import USER, try_client
 
 from fakes.servers import CertificateFiles
-from meshkit.protocols import catalog
-from meshkit.protocols.blocking import Conversation, listen
-from meshkit.protocols.steps import Hello, Inbox
-from protocols import servers
+from meshkit.base.protocols import catalog
+from meshkit.base.protocols.blocking import Conversation, listen
+from meshkit.base.protocols.steps import Hello, Inbox
 
 PUBLIC_KEY = "B" * 42 + "A"
 

@@ -10,13 +10,13 @@ from types import SimpleNamespace
 import pytest
 from datapath.mesh import WAIT_S, Mesh, wait_for
 from datapath.programs import HOST, call_redis
+from protocols import servers
 from protocols.servers import USER, try_client
 from protocols.test_exchanges import interrupt
 
 from fakes.servers import CertificateFiles
-from meshkit.expose.pod.hosts import HostChecker
-from meshkit.expose.pod.names import REFUSAL
-from meshkit.expose.pod.state import SharedState
+from meshkit.diagnosis.trace.exposed.collect.namespaces import PROGRAM
+from meshkit.diagnosis.trace.mesh.collect.servers import ask
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.grpc import GrpcTarget
@@ -27,10 +27,10 @@ from meshkit.probes.mechanisms.redis import RedisTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe, Series
-from meshkit.probes.probe_resources import ProbeResources
-from meshkit.trace.exposed.collect.namespaces import PROGRAM
-from meshkit.trace.mesh.collect.servers import ask
-from protocols import servers
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.services.expose.pod.hosts import HostChecker
+from meshkit.services.expose.pod.names import REFUSAL
+from meshkit.services.expose.pod.state import SharedState
 
 CANARY = "canary-3f9a1c"
 

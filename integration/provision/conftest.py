@@ -3,10 +3,10 @@
 import os
 
 import pytest
-from clusters import PAIR, Lab
+from lab_clusters import PAIR, Lab
 from provision.sandbox import open_sandbox
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from provision import programs
 
 

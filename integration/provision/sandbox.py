@@ -18,7 +18,7 @@ from typing import Any
 
 from provision.mocks.base import ADDRESS, PROJECT, UUID
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from provision import programs
 
 CLUSTERS = {

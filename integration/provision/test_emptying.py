@@ -1,12 +1,12 @@
 """Test the deletion of load balancers and volumes in a real cluster."""
 
 import pytest
-from clusters import pod, service
+from lab_clusters import pod, service
 
-from meshkit.errors import DeadlineError
-from meshkit.events import ignore
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
+from meshkit.base.errors import DeadlineError
+from meshkit.base.events import ignore
+from meshkit.clusters import clients
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.provision import emptying, losses
 from meshkit.provision.records import Record
 from meshkit.provision.spec import ClusterSpec

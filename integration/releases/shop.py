@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench import release_app
-from clusters import Lab
+from lab_clusters import Lab
 
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
 
 
 @dataclass(frozen=True)

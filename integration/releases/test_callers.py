@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 from bench import release_app
-from clusters import pod
 from federation.mesh import wait_for
+from lab_clusters import pod
 
 import released
 

@@ -11,9 +11,9 @@ import pytest
 from bench.release_app import create_chart
 
 from linux_only import require_programs
-from meshkit.backends.helm_deployer import HelmDeployer
+from meshkit.base.errors import UsageError
+from meshkit.clusters.backends.helm_deployer import HelmDeployer
 from meshkit.deploy import app_yaml, release_charts
-from meshkit.errors import UsageError
 from meshkit.lab.command import run
 
 ARCHIVE = "backend-0.1.0.tgz"

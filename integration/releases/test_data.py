@@ -6,14 +6,14 @@ import sys
 from itertools import count
 
 import pytest
-from clusters import CONSUL_IMAGE
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
+from lab_clusters import CONSUL_IMAGE
 
 import released
 from contracts.release_data import CLAIM, NAME, ReleaseData, create_objects, encode
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.deploy import records
 from meshkit.deploy.revisions import Revisions
 from meshkit.lab.waiting import wait_until

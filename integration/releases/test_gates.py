@@ -6,11 +6,11 @@ from contextlib import contextmanager
 import pytest
 from bench import plain_app, pooled_traffic, release_app
 from bench.traffic import Pod
-from clusters import pod
 from expose.apps import NGINX
 from federation.mesh import Mesh
+from lab_clusters import pod
 
-from meshkit.model.federation import Datacenter
+from meshkit.base.model.federation import Datacenter
 
 EXPOSE = [{"service": "backend"}]
 GATE = {"duration": "1s", "minRequests": 10, "latencyMargin": "10s"}

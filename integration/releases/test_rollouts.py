@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 from bench import release_app
-from clusters import pod
 from federation.mesh import Mesh
+from lab_clusters import pod
 
 
 def create_hook(script):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from meshkit.events import ignore
+from meshkit.base.events import ignore
 from meshkit.lab import images, interpreter
 from meshkit.lab.waiting import wait_until
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import yaml
-from clusters import Lab, pod
+from lab_clusters import Lab, pod
 
 from meshkit.deploy import differences
 

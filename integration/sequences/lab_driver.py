@@ -10,9 +10,9 @@ from sequences import manifests
 from sequences.manifests import CALLER
 from sequences.teams import BYSTANDER, get_exposed_name
 
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.kubernetes import get_name, is_ready
+from meshkit.base.kubernetes import get_name, is_ready
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

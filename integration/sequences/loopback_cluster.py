@@ -9,10 +9,10 @@ from sequences.expectations import LOCAL_ZONE
 from sequences.server_program import Server
 
 from fakes.objects import matches
-from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod.names import SERVICE_LABEL
-from meshkit.kubernetes import is_selected
-from meshkit.model.exposure import PROXY_LABELS
+from meshkit.base.kubernetes import is_selected
+from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.services.expose.pod.names import SERVICE_LABEL
 
 _addresses = itertools.count(int(IPv4Address("127.1.0.0")) + secrets.randbelow(250 << 16))
 """Each pod has its own addresses. The random start keeps test processes apart."""

@@ -19,15 +19,15 @@ from sequences.steps import NAMES
 from sequences.teams import BYSTANDER, get_exposed_name
 
 from fakes.exports import CONFIG, FakeApi
-from meshkit.backends.base.kube import Ref
-from meshkit.exports.controller.inventory import WATCHES
-from meshkit.exports.controller.reconciler import Reconciler
-from meshkit.expose import exposures, proxy_config, proxy_ports
-from meshkit.expose.planning import configs, objects
-from meshkit.expose.pod.names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
-from meshkit.model.exposure import ExposedPort, Place, ProxySettings, Source
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import ExposedPort, Place, ProxySettings, Source
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.services.exports.pod.inventory import WATCHES
+from meshkit.services.exports.pod.reconciler import Reconciler
+from meshkit.services.expose import exposures, proxy_config, proxy_ports
+from meshkit.services.expose.planning import configs, objects
+from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY_LABEL, SERVICE_LABEL
 
 CLUSTERS = ("aks", "eks")
 

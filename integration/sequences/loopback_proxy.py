@@ -7,7 +7,7 @@ from urllib.error import HTTPError
 from datapath.mesh import TRUST_DOMAIN, Link, Pod, reserve_port, wait_for
 
 import meshkit
-from meshkit.expose.pod.names import NEW_PORT_NAME, PROXY, SERVICE_LABEL
+from meshkit.services.expose.pod.names import NEW_PORT_NAME, PROXY, SERVICE_LABEL
 
 MEMORY_BYTES = 256 << 20
 """A quarter of the default. If old configurations stay in memory, the proxy soon refuses the bystander."""

@@ -4,10 +4,10 @@ from pathlib import Path
 
 from sequences import teams
 
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube_paths import KINDS
-from meshkit.consul.images import PYTHON
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.mesh.consul.images import PYTHON
 
 SERVER = Path(__file__).with_name("server_program.py").read_text()
 CALLER = "caller"

@@ -4,7 +4,7 @@ import pytest
 from sequences.loopback_driver import CLUSTERS, open_driver
 from sequences.runs import Run, create_teams
 
-from meshkit.exports.controller import writes
+from meshkit.services.exports.pod import writes
 
 
 @pytest.mark.parametrize("steps", [pytest.param(64, id="short"), pytest.param(2000, id="full", marks=pytest.mark.long)])

@@ -6,17 +6,17 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from clusters import CUTS_LINKS, needs
 from federation.mesh import Mesh
+from lab_clusters import CUTS_LINKS, needs
 from tracing import workload
 from tracing.breaking import BREAKAGES, Breakage, access, catalog, gateways, tokens
 from tracing.clock import shifted
 from tracing.workload import Upstream, Workload
 from tracing.world import World
 
-from meshkit.events import ignore
-from meshkit.federation import connections
-from meshkit.federation.state.state_directory import State
+from meshkit.base.events import ignore
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.state.state_directory import State
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]
 MAX_S = 10.0

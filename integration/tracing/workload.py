@@ -14,12 +14,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from clusters import CONSUL_IMAGE, CONSUL_VERSION, Lab
+from lab_clusters import CONSUL_IMAGE, CONSUL_VERSION, Lab
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.consul.capabilities import ENVOY_VERSION_CHECK
-from meshkit.federation.context import Context
+from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul.capabilities import ENVOY_VERSION_CHECK
+from meshkit.mesh.federation.context import Context
 
 NAMESPACE = "consul"
 PORT, SIDECAR_PORT = 8080, 20000

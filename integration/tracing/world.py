@@ -13,22 +13,22 @@ from os import kill
 from pathlib import Path
 from typing import Any
 
-from clusters import Lab
+from lab_clusters import Lab
 from tracing import workload
 from tracing.workload import NAMESPACE, SIDECAR_PORT, Workload
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.consul.names import GATEWAY_SELECTOR
-from meshkit.errors import MeshkitError
-from meshkit.federation.context import Context
+from meshkit.base.errors import MeshkitError
+from meshkit.base.protocols import http1
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.mesh.collect.gather import Trace
+from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.lab import cluster_registry, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until
-from meshkit.protocols import http1
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.federation.context import Context
 from meshkit.report import trace as report
-from meshkit.trace.hops import ServicePath, ServiceRef
-from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.follow_ups.table import conclude
 
 SETTLED_S, ANSWERED_S, ACCEPTED_S = 60.0, 2.0, 1.0
 WHOLE_S = 180.0

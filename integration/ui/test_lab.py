@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 from browser import Browser
-from clusters import CUTS_LINKS
 from federation.mesh import Mesh, wait_for
+from lab_clusters import CUTS_LINKS
 from ui.page import is_down, show, until
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, CUTS_LINKS]

@@ -16,8 +16,8 @@ from browser import Browser
 from contrast import CONTRAST, MIN_CONTRAST
 from ui.page import SHIFTS, is_down, press_until, show, until
 
+from meshkit.base.errors import MeshkitError
 from meshkit.cli.ui import _open_browser
-from meshkit.errors import MeshkitError
 from meshkit.ui.guard import Guard
 from meshkit.ui.pages import ClusterPages, LivePages
 from meshkit.ui.server import PageServer

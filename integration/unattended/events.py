@@ -13,12 +13,12 @@ from federation.mesh import NAMESPACE, wait_for
 from unattended import objects, renewals
 from unattended.world import NAMESPACES, SIDES, get_local_route, get_other
 
-from meshkit.backends.base.kube import Ref
-from meshkit.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
-from meshkit.expose.proxy_objects import SELECTOR as PROXY_SELECTOR
-from meshkit.kubernetes import load_balancer_address
+from meshkit.base.kubernetes import load_balancer_address
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.lab import command, network
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
+from meshkit.services.expose.proxy_objects import SELECTOR as PROXY_SELECTOR
 
 CALM = "calm"
 """The phase whose events restart no pod. So certificates become due, and leaks of memory show."""

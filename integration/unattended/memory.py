@@ -8,7 +8,7 @@ from statistics import median
 
 from unattended.world import SIDES, UNAVAILABLE
 
-from meshkit.kubernetes import get_value
+from meshkit.base.kubernetes import get_value
 from meshkit.lab import cgroups
 
 MIB = 1 << 20

@@ -4,11 +4,11 @@ from contextlib import suppress
 
 from federation.mesh import NAMESPACE, wait_for
 
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube_paths import KINDS
-from meshkit.consul.names import SERVER_SELECTOR
-from meshkit.errors import ConflictError
-from meshkit.expose.proxy_objects import SELECTOR
+from meshkit.base.errors import ConflictError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.services.expose.proxy_objects import SELECTOR
 
 CREATED_BY_KUBERNETES = ("default", "kube-root-ca.crt")
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from unattended.events import KINDS, LAST, SETTLED_S
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 
 PAIRS_IN_ROUND = 2
 

@@ -8,9 +8,9 @@ from itertools import pairwise
 from federation.mesh import Mesh, wait_for
 from unattended.world import SIDES, UNAVAILABLE
 
-from meshkit.consul import envoy
-from meshkit.federation.rotation import mesh_ca
-from meshkit.pki import inspect
+from meshkit.mesh.consul import envoy
+from meshkit.mesh.federation.rotation import mesh_ca
+from meshkit.mesh.pki import inspect
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 LEAF_S = 600

@@ -11,13 +11,13 @@ from datetime import timedelta
 import pytest
 from federation.mesh import NAME, SETTLED_S, Mesh
 
-from meshkit.events import ignore
-from meshkit.federation import connections, server_reload
-from meshkit.federation.context import Context
-from meshkit.federation.state.state_directory import State
-from meshkit.federation.steps import certificates
-from meshkit.pki import inspect, profiles
-from meshkit.pki.series import OVERLAP
+from meshkit.base.events import ignore
+from meshkit.mesh.federation import connections, server_reload
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.steps import certificates
+from meshkit.mesh.pki import inspect, profiles
+from meshkit.mesh.pki.series import OVERLAP
 
 
 @contextmanager

@@ -5,8 +5,8 @@ import time
 from contextlib import contextmanager
 
 from bench.command import say
-from clusters import PREFIX, WORKER, open_lab
 from federation.mesh import Mesh
+from lab_clusters import PREFIX, WORKER, open_lab
 from unattended import plan, renewals, report, server_certificates
 from unattended.events import CALM, LAST, ROUGH
 from unattended.memory import Memory

@@ -7,10 +7,10 @@ from itertools import permutations
 import pytest
 from federation.mesh import NAMESPACE, PROBE, REQUEST, Mesh, wait_for, writes
 
-from meshkit.consul.names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
-from meshkit.kubernetes import load_balancer_address
+from meshkit.base.kubernetes import load_balancer_address
+from meshkit.base.pod.gateways import CONFIG_MAP, get_addresses
 from meshkit.lab import cluster_registry, command, network, toolchain
-from meshkit.pods.inside.gateways import CONFIG_MAP, get_addresses
+from meshkit.mesh.consul.names import DNS_SERVICE, GATEWAY, GATEWAY_SERVICE
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
@@ -25,9 +25,9 @@ PROBES = """probes:
 CALL_CONSUL = """
 import json, sys
 sys.path.insert(0, "/keeper/keeper.zip")
-from meshkit.keeper.pod import consul, settings
-from meshkit.keeper.pod.gateway.tasks import TOKEN_FILE
-from meshkit.pods.inside.errors import ProgramError
+from meshkit.mesh.keeper.pod import consul, settings
+from meshkit.mesh.keeper.pod.gateway.tasks import TOKEN_FILE
+from meshkit.base.pod.errors import ProgramError
 name, *request = json.loads(sys.argv[1])
 try:
     print(json.dumps(consul.ConsulClient(settings.Settings(name, "", ""), TOKEN_FILE).request(*request)))

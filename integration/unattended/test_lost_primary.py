@@ -15,11 +15,11 @@ from expose.apps import CALLING, SERVING, Store
 from federation.mesh import wait_for
 
 import meshkit
-from meshkit.expose.planning.configs import get_identity
-from meshkit.expose.pod import consul_values
-from meshkit.expose.pod.names import CACHE, PROXY, RULES
-from meshkit.expose.proxy_objects import SELECTOR
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod import consul_values
+from meshkit.services.expose.pod.names import CACHE, PROXY, RULES
+from meshkit.services.expose.proxy_objects import SELECTOR
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

@@ -9,10 +9,10 @@ from federation.mesh import NAMESPACE, wait_for, writes
 from gitops.test_federate import AWAITED, sync_tree
 from unattended.server_certificates import read_served, shorten
 
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube import KubeClient
-from meshkit.consul import names
-from meshkit.errors import ForbiddenError
+from meshkit.base.errors import ForbiddenError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube import KubeClient
+from meshkit.mesh.consul import names
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

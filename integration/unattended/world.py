@@ -6,19 +6,19 @@ from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPException
 from pathlib import Path
 
-from clusters import pod
 from expose.apps import NGINX, RESTRICTED, SERVING, build_image, create_pod
 from federation.mesh import NAMESPACE, wait_for
+from lab_clusters import pod
 from unattended.calls import CallLog
 from verdict.monitoring import Monitoring
 from verdict.shop import Shop
 
-from meshkit.backends.kube import KubeClient
-from meshkit.errors import MeshkitError
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.kubernetes import has_condition
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import has_condition
+from meshkit.clusters.backends.kube import KubeClient
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
 from meshkit.lab import api, cluster_registry
-from meshkit.pods.images import DEFAULT_IMAGE
 
 UNAVAILABLE = (MeshkitError, OSError, HTTPException, AssertionError)
 """The errors of reads while a pod, a node or an API server is down. ``Lab.kubectl`` raises AssertionError."""

@@ -11,12 +11,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from clusters import CONSUL_VERSION, FIRST, SECOND
 from federation.mesh import Mesh, wait_for, writes
+from lab_clusters import CONSUL_VERSION, FIRST, SECOND
 from probes.seen import Series, results, wait_for_probes
 
-from meshkit.consul import capabilities
 from meshkit.lab import toolchain
+from meshkit.mesh.consul import capabilities
 from released import COMMITS, Release, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -8,13 +8,13 @@ from functools import partial
 
 import pytest
 from bench.stateful_sets import create_members
+from exports import teams
 from exports.teams import BANK, HTTP, SHOP, create_export, create_service, get_host
+from expose import apps
 from federation.mesh import wait_for, writes
 
-from exports import teams
-from expose import apps
-from meshkit.expose.proxy_objects import SELECTOR
 from meshkit.lab import toolchain
+from meshkit.services.expose.proxy_objects import SELECTOR
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

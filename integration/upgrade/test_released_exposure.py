@@ -7,8 +7,8 @@ import pytest
 from expose.apps import CALLING, SERVING, Store
 from federation.mesh import wait_for, writes
 
-from meshkit.expose.pod.names import CACHE
 from meshkit.lab import toolchain
+from meshkit.services.expose.pod.names import CACHE
 from released import COMMITS, extract
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]

@@ -13,11 +13,11 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from clusters import CONSUL_VERSION
 from federation.mesh import NAMESPACE, Mesh
+from lab_clusters import CONSUL_VERSION
 
-from meshkit.consul.upgrades import get_series
 from meshkit.lab import images
+from meshkit.mesh.consul.upgrades import get_series
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow, pytest.mark.usefixtures("bystander")]
 

@@ -5,7 +5,7 @@ from verdict.monitoring import Monitoring
 from verdict.shop import Shop
 from verdict.views import Views, open_page
 
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_each
 
 
 @pytest.fixture(scope="module")

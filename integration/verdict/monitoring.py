@@ -10,12 +10,12 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
-from clusters import pod
 from expose.apps import RESTRICTED
+from lab_clusters import pod
 
 from charts.rendering import find, meshkit_values, render, with_value
-from meshkit.backends.kube import KubeClient
-from meshkit.events import ignore
+from meshkit.base.events import ignore
+from meshkit.clusters.backends.kube import KubeClient
 from meshkit.lab import images
 
 IMAGE = "meshkit.local/prometheus:1"

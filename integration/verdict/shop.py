@@ -16,7 +16,7 @@ from expose.apps import CALLING, SERVING, Store, build_image, create_pod
 from federation.mesh import wait_for
 
 import meshkit
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab import toolchain
 
 PORTS = {"working": 8080, "failing": 8081, "closing": 8082, "silent": 8083, "ssh": 8084, "mysql": 8085, "closed": 9}

@@ -18,7 +18,7 @@ from verdict.shop import PORTS, Shop, create_service
 from verdict.views import Views, open_page
 
 from hint_commands import find_commands
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab.waiting import wait_until
 
 pytestmark = pytest.mark.lab

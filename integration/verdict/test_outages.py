@@ -4,8 +4,8 @@ import json
 import time
 
 import pytest
-from clusters import CUTS_LINKS
 from expose.apps import CALLING, SERVING
+from lab_clusters import CUTS_LINKS
 from pasting.shell import paste
 from verdict.breaking.base import DOWN
 from verdict.breaking.caller_faults import CALLER_FAULTS
@@ -15,8 +15,8 @@ from verdict.monitoring import WAITING_S
 from verdict.shop import SERVICES
 
 from hint_commands import find_commands
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
 

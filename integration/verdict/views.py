@@ -10,7 +10,7 @@ from pathlib import Path
 from ui.test_lab import read_overview
 
 import meshkit
-from meshkit.errors import DeadlineError
+from meshkit.base.errors import DeadlineError
 from meshkit.lab.waiting import wait_until
 
 LONGEST_S = 240.0

@@ -3,6 +3,6 @@
 ``fleet`` and ``mesh`` have the public classes. They import the other modules on first use, so that commands start fast.
 """
 
-from meshkit.runtime import operating_system
+from meshkit.base.process import operating_system
 
 operating_system.refuse_windows()

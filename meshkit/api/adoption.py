@@ -9,24 +9,24 @@ from typing import Any
 
 from meshkit.api import federations
 from meshkit.api.results import Result
-from meshkit.config.problem import Problem
-from meshkit.errors import CombinedError, MeshkitError, UsageError
-from meshkit.federation import lock, runner, shared_state
-from meshkit.federation.caller import Caller
-from meshkit.federation.charts.description import ChartDescription
-from meshkit.federation.charts.official.adopt import installation, take_over, validation
-from meshkit.federation.charts.official.adopt.installation import Installation
-from meshkit.federation.charts.official.adopt.take_over import ChartOptions
-from meshkit.federation.context import Context
-from meshkit.federation.desired import defaults
-from meshkit.federation.install import dropped_objects
-from meshkit.federation.mesh_yaml import consul_chart
-from meshkit.federation.state.state_directory import State
-from meshkit.federation.steps import preflight
-from meshkit.fleet import clients, contexts, deletion_plans
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.model.changes import ComparedFact, StepResult
-from meshkit.model.federation import LIGHT_CHART, Federation
+from meshkit.base.config.problem import Problem
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.model.changes import ComparedFact, StepResult
+from meshkit.base.model.federation import LIGHT_CHART, Federation
+from meshkit.clusters import clients, contexts, deletion_plans
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.charts.description import ChartDescription
+from meshkit.mesh.federation.charts.official.adopt import installation, take_over, validation
+from meshkit.mesh.federation.charts.official.adopt.installation import Installation
+from meshkit.mesh.federation.charts.official.adopt.take_over import ChartOptions
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.install import dropped_objects
+from meshkit.mesh.federation.mesh_yaml import consul_chart
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.steps import preflight
 
 MIN_CLUSTERS = 2
 

@@ -8,24 +8,24 @@ from pathlib import Path
 
 from meshkit.api import exposing
 from meshkit.api.results import IncompleteError, Result
-from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.errors import MeshkitError, UnreachableError, UsageError
-from meshkit.exports import preflight
-from meshkit.expose import namespaces, recovered_namespaces
-from meshkit.federation import lock, runner, shared_state
-from meshkit.federation.backup.archive import Backup
-from meshkit.federation.backup.create import create_backup
-from meshkit.federation.backup.secret_files import create_file
-from meshkit.federation.caller import Caller
-from meshkit.federation.charts.choice import get_chart
-from meshkit.federation.context import Context
-from meshkit.federation.desired import defaults, lookup
-from meshkit.federation.restore import restore_steps
-from meshkit.federation.state.state_directory import IDENTITY, FederationIdentity, State
-from meshkit.files.spool import split
-from meshkit.fleet import clients, deletion_plans
-from meshkit.fleet.contexts import find_context
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.base.files.spool import split
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import clients, deletion_plans
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.contexts import find_context
+from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation.backup.archive import Backup
+from meshkit.mesh.federation.backup.create import create_backup
+from meshkit.mesh.federation.backup.secret_files import create_file
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import defaults, lookup
+from meshkit.mesh.federation.restore import restore_steps
+from meshkit.mesh.federation.state.state_directory import IDENTITY, FederationIdentity, State
+from meshkit.services.exports import preflight
+from meshkit.services.expose import namespaces, recovered_namespaces
 
 
 def save(context: Context, file: Path, passphrase: bytes) -> Result:

@@ -8,16 +8,15 @@ from dataclasses import dataclass, replace
 
 from meshkit.api import plain_probes
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.errors import UsageError
-from meshkit.events import Finished, Started
-from meshkit.expose import prices
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import find_datacenter
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.probe_targets import bandwidth_paths
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import AnySession
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Finished, Started
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import AnySession
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import find_datacenter
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.probe_targets import bandwidth_paths
 from meshkit.probes.bandwidth import expectations, transfers
 from meshkit.probes.bandwidth.pod import wire
 from meshkit.probes.bandwidth.proxies import Container
@@ -29,6 +28,7 @@ from meshkit.probes.plain import agents, routes
 from meshkit.probes.plain.settings import RUN_NAMESPACE, AgentSettings
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
 from meshkit.report.bandwidth import describe_plan
+from meshkit.services.expose import prices
 
 
 @dataclass(frozen=True)

@@ -14,7 +14,11 @@ from typing import get_args
 from meshkit.api import installed_releases
 from meshkit.api.release_access import Access, ReleaseChoice
 from meshkit.api.release_sequence import ReleaseSequence
-from meshkit.backends.base.deployer import Deployer
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Finished, Note, Started
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import app_yaml, release_charts, release_values, value_settings
 from meshkit.deploy.app_yaml import App
 from meshkit.deploy.outcomes import Rollout
@@ -25,11 +29,7 @@ from meshkit.deploy.target import Plan
 from meshkit.deploy.target_factory import TargetFactory
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.deploy.waves import Waves
-from meshkit.errors import UsageError
-from meshkit.events import Finished, Note, Started
-from meshkit.federation.caller import Caller
-from meshkit.fleet import clients
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.mesh.federation.caller import Caller
 from meshkit.report import formatting
 
 
@@ -185,7 +185,7 @@ def _read_settings(request: DeployRequest) -> list[value_settings.Setting]:
 
 
 def _read_federation_id(access: Access) -> str:
-    from meshkit.expose.permissions import explain_denial
+    from meshkit.services.expose.permissions import explain_denial
 
     with explain_denial():
         identity = access.open_mesh().context.state.identity()
@@ -198,8 +198,8 @@ def _add_traffic(access: Access, plan: Plan, deployer: Deployer) -> Waves:
         plan = replace(plan, extent=replace(plan.extent, federation=""))
         traffic = TrafficControl()
     else:
-        from meshkit.expose.permissions import explain_denial
-        from meshkit.release_traffic.gated_traffic import GatedTraffic
+        from meshkit.services.expose.permissions import explain_denial
+        from meshkit.services.rollouts.gated_traffic import GatedTraffic
 
         with explain_denial():
             traffic = GatedTraffic(link, plan)

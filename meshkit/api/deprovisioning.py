@@ -9,17 +9,17 @@ from dataclasses import dataclass, replace
 
 from meshkit.api import digits, infrastructure, removals
 from meshkit.api.infrastructure import ProvisionResult
-from meshkit.backends.clock import SystemClock
-from meshkit.errors import CombinedError, MeshkitError, UsageError
-from meshkit.events import Note, ignore
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.federation.desired import lookup
-from meshkit.federation.mesh_yaml.build import MeshFile
-from meshkit.federation.state import state_directory
-from meshkit.federation.state.state_directory import FederationIdentity, State
-from meshkit.model.changes import Change
-from meshkit.model.deletions import Approvals, Deletion
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.events import Note, ignore
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.mesh_yaml.build import MeshFile
+from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 from meshkit.provision.clouds import LAB
 from meshkit.provision.inventory import Inventory, list_federations
 from meshkit.provision.losses import Losses, UnplannedError, require

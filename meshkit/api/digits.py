@@ -13,29 +13,29 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from meshkit import kubernetes
 from meshkit.api import digits_migration, exposing
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.consul import placement
+from meshkit.base import kubernetes
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Progress
+from meshkit.base.kubernetes import MANAGED
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.exposure import PROXY_LABELS, ExposeRequest, Place
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import deletion_plans, namespaces
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy import helm_releases
-from meshkit.errors import MeshkitError
-from meshkit.events import Progress
-from meshkit.expose import exposures
-from meshkit.expose.pod.names import PROXY
-from meshkit.expose.steering import Steering
-from meshkit.federation import runner
-from meshkit.federation.caller import Caller
-from meshkit.federation.components import Workload
-from meshkit.federation.context import Context
-from meshkit.federation.datacenter_values import get_probe_images
-from meshkit.federation.install import charts
-from meshkit.federation.install.workloads import wait_until_ready
-from meshkit.fleet import deletion_plans, namespaces
-from meshkit.kubernetes import MANAGED
-from meshkit.model.changes import Change
-from meshkit.model.deletions import Deletion
-from meshkit.model.exposure import PROXY_LABELS, ExposeRequest, Place
-from meshkit.model.federation import Datacenter
+from meshkit.mesh.consul import placement
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.components import Workload
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.datacenter_values import get_probe_images
+from meshkit.mesh.federation.install import charts
+from meshkit.mesh.federation.install.workloads import wait_until_ready
+from meshkit.services.expose import exposures
+from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.steering import Steering
 
 TASK = "application"
 CHART = "digits"

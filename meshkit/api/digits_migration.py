@@ -6,15 +6,15 @@ import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
-from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS
-from meshkit.federation import compare_and_set, service_failover
-from meshkit.federation.config_entries import stores
-from meshkit.federation.context import Context
-from meshkit.federation.manifests import CA_COPIES
-from meshkit.fleet import deletion_plans
-from meshkit.fleet.protected_objects import is_own_secret
-from meshkit.model.deletions import Deletion
-from meshkit.model.federation import Datacenter
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import deletion_plans
+from meshkit.clusters.protected_objects import is_own_secret
+from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS
+from meshkit.mesh.federation import compare_and_set, service_failover
+from meshkit.mesh.federation.config_entries import stores
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.manifests import CA_COPIES
 
 (CREDENTIALS,) = CA_COPIES
 NAMESPACE = CREDENTIALS.namespace

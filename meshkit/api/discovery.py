@@ -6,16 +6,16 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from meshkit.backends.clock import SystemClock
-from meshkit.config import tags
-from meshkit.errors import UsageError
-from meshkit.events import Progress
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import inventory, lookup
-from meshkit.federation.mesh_yaml import consul_chart
-from meshkit.fleet import clients, cluster_tags, selection
-from meshkit.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE
-from meshkit.model.federation_state import Candidate
+from meshkit.base.config import tags
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Progress
+from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE
+from meshkit.base.model.federation_state import Candidate
+from meshkit.clusters import clients, cluster_tags, selection
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import inventory, lookup
+from meshkit.mesh.federation.mesh_yaml import consul_chart
 
 TIMEOUT_S = selection.TIMEOUT_S
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import yaml
 
-from meshkit.federation import lock
-from meshkit.federation.context import Context
-from meshkit.federation.dns import configuration, forwarding
-from meshkit.model.federation import Datacenter
+from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.federation import lock
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.dns import configuration, forwarding
 
 
 def change(context: Context, *, enabled: bool, dry_run: bool) -> dict[str, str]:

@@ -8,12 +8,18 @@ from functools import cache, partial
 
 from meshkit.api import discovery, proxy_tuning
 from meshkit.api.results import Result
-from meshkit.config import tags
-from meshkit.errors import UsageError
-from meshkit.events import Note, ignore
-from meshkit.exports import installation, removal
-from meshkit.exports import verification as export_verification
-from meshkit.expose import (
+from meshkit.base.config import tags
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Note, ignore
+from meshkit.base.model.exposure import ExposeRequest, Exposure, Place
+from meshkit.clusters import selection
+from meshkit.clusters.steps import Step
+from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.services.exports import installation, removal
+from meshkit.services.exports import verification as export_verification
+from meshkit.services.expose import (
     admission,
     exposures,
     gateway_sizing,
@@ -24,13 +30,7 @@ from meshkit.expose import (
     proxies,
     verification,
 )
-from meshkit.expose.proxy_config import find_places
-from meshkit.federation import lock, runner, shared_state
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context, find_datacenter
-from meshkit.fleet import selection
-from meshkit.fleet.steps import Step
-from meshkit.model.exposure import ExposeRequest, Exposure, Place
+from meshkit.services.expose.proxy_config import find_places
 
 
 def add_requests(caller: Caller, context: Context, requests: Sequence[ExposeRequest]) -> tuple[Context, list[Exposure]]:

@@ -7,20 +7,20 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from meshkit.api.results import ExposedService
-from meshkit.config import proxy_settings
-from meshkit.events import Note
-from meshkit.exports import reader
-from meshkit.expose import isolation, proxy_status, traffic_rules
-from meshkit.expose.pod.names import NO_PODS, READY, UNKNOWN
-from meshkit.expose.proxy_config import find_places
-from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import call_together
-from meshkit.health.evaluator import evaluate_exposures
-from meshkit.model.exposure import Exposure
-from meshkit.trace.exposed import summary
-from meshkit.trace.exposed.collect.gather import read_paths
-from meshkit.trace.exposed.evidence import ExposedEvidence
-from meshkit.trace.exposed.summary import BROKEN
+from meshkit.base.config import proxy_settings
+from meshkit.base.events import Note
+from meshkit.base.model.exposure import Exposure
+from meshkit.clusters.concurrent_calls import call_together
+from meshkit.diagnosis.health.evaluator import evaluate_exposures
+from meshkit.diagnosis.trace.exposed import summary
+from meshkit.diagnosis.trace.exposed.collect.gather import read_paths
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.diagnosis.trace.exposed.summary import BROKEN
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports import reader
+from meshkit.services.expose import isolation, proxy_status, traffic_rules
+from meshkit.services.expose.pod.names import NO_PODS, READY, UNKNOWN
+from meshkit.services.expose.proxy_config import find_places
 
 Paths = Sequence[ExposedEvidence]
 

@@ -10,13 +10,13 @@ from typing import Any
 
 from meshkit.api import discovery, federations
 from meshkit.api.results import Result
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.charts.official.network import BlockedError
-from meshkit.federation.desired import desired_state
-from meshkit.federation.desired.desired_state import DesiredState
-from meshkit.federation.desired.merge import switch_exports
-from meshkit.model.federation import LIGHT_CHART, Federation
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.model.federation import LIGHT_CHART, Federation
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.charts.official.network import BlockedError
+from meshkit.mesh.federation.desired import desired_state
+from meshkit.mesh.federation.desired.desired_state import DesiredState
+from meshkit.mesh.federation.desired.merge import switch_exports
 
 Offer = Callable[[MeshkitError], None]
 """A function that shows the error and offers the light chart. It raises an exception unless the user accepts."""

@@ -8,30 +8,30 @@ from dataclasses import replace
 
 from meshkit.api import exposing
 from meshkit.api.results import Result
-from meshkit.errors import MeshkitError
-from meshkit.events import Note, ignore
-from meshkit.exports import preflight, removal, workloads
-from meshkit.expose import namespaces, proxy_config, proxy_objects, verification
-from meshkit.federation import deadlines, lock, node_loss, runner, shared_state
-from meshkit.federation.caller import Caller
-from meshkit.federation.charts.choice import get_chart
-from meshkit.federation.context import Context
-from meshkit.federation.desired import defaults
-from meshkit.federation.desired.desired_state import DesiredState
-from meshkit.federation.gitops import rendering
-from meshkit.federation.gitops.rendering import RenderedDatacenter
-from meshkit.federation.install import dropped_objects, releases
-from meshkit.federation.removal import leftovers, teardown
-from meshkit.federation.runner import STEPS
-from meshkit.federation.steps import trust
-from meshkit.federation.upgrade.plan import keep_release_series
-from meshkit.fleet import clients, deletion_plans
-from meshkit.kubernetes import create_namespace
-from meshkit.model.changes import StepResult
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Note, ignore
+from meshkit.base.kubernetes import create_namespace
+from meshkit.base.model.changes import StepResult
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters import clients, deletion_plans
+from meshkit.mesh.federation import deadlines, lock, node_loss, runner, shared_state
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.desired.desired_state import DesiredState
+from meshkit.mesh.federation.gitops import rendering
+from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter
+from meshkit.mesh.federation.install import dropped_objects, releases
+from meshkit.mesh.federation.removal import leftovers, teardown
+from meshkit.mesh.federation.runner import STEPS
+from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.upgrade.plan import keep_release_series
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan
+from meshkit.services.exports import preflight, removal, workloads
+from meshkit.services.expose import namespaces, proxy_config, proxy_objects, verification
 
 
 def federate(  # noqa: PLR0913 - the options of the command

@@ -10,27 +10,27 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
 from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.api.mesh import Mesh, Timing
-from meshkit.config import duration
-from meshkit.errors import UsageError
-from meshkit.events import Event, ignore
-from meshkit.model.federation import DEFAULT_NAMESPACE
-from meshkit.model.federation_state import Candidate
-from meshkit.runtime.invocation import Invocation
+from meshkit.base.config import duration
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Event, ignore
+from meshkit.base.model.federation import DEFAULT_NAMESPACE
+from meshkit.base.model.federation_state import Candidate
+from meshkit.base.process.invocation import Invocation
 
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult
     from meshkit.api.plain_clusters import ClusterChoice
     from meshkit.api.release_access import ReleaseChoice
     from meshkit.api.results import Result
+    from meshkit.base.model.federation_state import FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
-    from meshkit.federation.caller import Caller
-    from meshkit.model.federation_state import FederationState
+    from meshkit.diagnosis.trace.plain.arguments import Via
+    from meshkit.diagnosis.trace.result import Diagnosis
+    from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.probes.specs.request import ProbeRequest
-    from meshkit.trace.plain.arguments import Via
-    from meshkit.trace.result import Diagnosis
 
 
 class Settings(TypedDict, total=False):
@@ -100,7 +100,7 @@ class Fleet:
     ) -> tuple[Candidate, ...]:
         """Return the clusters with these tags (default: all), and the unreachable ones, like ``meshkit discover``."""
         from meshkit.api import discovery
-        from meshkit.federation.desired import inventory
+        from meshkit.mesh.federation.desired import inventory
 
         with self._attend() as caller:
             found = discovery.find_candidates(caller, as_pairs(tags), namespace, duration.parse_timeout(timeout))
@@ -312,7 +312,7 @@ class Fleet:
     ) -> ProbeReport:
         """Return the results and the outages of scheduled probes, like ``meshkit probe results --no-mesh``."""
         from meshkit.api import plain_schedules, probe_runs
-        from meshkit.probes.slo import parse_objective
+        from meshkit.probes.evaluation.slo import parse_objective
 
         with self._attend() as caller:
             percent = parse_objective(slo)
@@ -423,7 +423,7 @@ class Fleet:
 
     def mesh(self, name: str = "", *, contexts: Sequence[str] = (), namespace: str = "") -> Mesh:
         """Return the federation with this name or these contexts (default: the only one), without connecting yet."""
-        from meshkit.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.lookup import FederationChoice
 
         return Mesh(self._attend, FederationChoice(name, as_texts(contexts), namespace))
 
@@ -432,7 +432,7 @@ class Fleet:
 
         With the ``context`` of a new cluster, re-create a lost datacenter there, like ``meshkit recover``.
         """
-        from meshkit.federation.backup.secret_files import read_backup
+        from meshkit.mesh.federation.backup.secret_files import read_backup
 
         with self._attend() as caller:
             backup = read_backup(Path(file), as_bytes(passphrase) or caller.passphrase, caller.ask_passphrase)

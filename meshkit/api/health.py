@@ -8,17 +8,17 @@ from functools import partial
 from meshkit.api import program_versions
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.api.results import CheckReport
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.federation.rotation import catalog
-from meshkit.fleet.concurrent_calls import call_together
-from meshkit.fleet.session import AnySession
-from meshkit.health import doctor, reader
-from meshkit.health.evaluator import evaluate
-from meshkit.model.federation_state import FederationState
-from meshkit.trace import issues
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation_state import FederationState
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import call_together
+from meshkit.clusters.session import AnySession
+from meshkit.diagnosis.health import doctor, reader
+from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.trace import issues
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.rotation import catalog
 
 
 def read_status(context: Context) -> FederationState:

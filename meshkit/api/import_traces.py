@@ -7,25 +7,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from meshkit.api import traces
-from meshkit.backends.base.kube import Kube
-from meshkit.errors import MeshkitError
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.federation.desired import lookup
-from meshkit.kubernetes import kubectl
-from meshkit.model.exposure import Place
-from meshkit.runtime import hints
-from meshkit.trace.cause import fill_placeholders
-from meshkit.trace.exposed import continuation
-from meshkit.trace.exposed.causes.application import READ_LOGS
-from meshkit.trace.exposed.collect import exports, imports
-from meshkit.trace.exposed.collect.ports import MAX_MEMBERS
-from meshkit.trace.exposed.collect.requests import Request
-from meshkit.trace.exposed.continuation import Handover
-from meshkit.trace.exposed.evidence import ExposedPath
-from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions
-from meshkit.trace.plain.collect.backends import CLUSTER_NAME
-from meshkit.trace.result import Diagnosis, PathService
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.exposure import Place
+from meshkit.base.process import hints
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.diagnosis.trace.cause import fill_placeholders
+from meshkit.diagnosis.trace.exposed import continuation
+from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
+from meshkit.diagnosis.trace.exposed.collect import exports, imports
+from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS
+from meshkit.diagnosis.trace.exposed.collect.requests import Request
+from meshkit.diagnosis.trace.exposed.continuation import Handover
+from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
+from meshkit.diagnosis.trace.plain.collect.backends import CLUSTER_NAME
+from meshkit.diagnosis.trace.result import Diagnosis, PathService
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import lookup
 
 
 @dataclass(frozen=True)

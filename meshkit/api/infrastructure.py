@@ -7,17 +7,17 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from meshkit.backends.clock import SystemClock
-from meshkit.errors import UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import lookup
-from meshkit.federation.gitops import files
-from meshkit.federation.mesh_yaml import build
-from meshkit.federation.mesh_yaml.build import MeshFile
-from meshkit.federation.state import state_directory
-from meshkit.federation.state.state_directory import FederationIdentity, State
-from meshkit.model.changes import Change, ProvisionedCluster
-from meshkit.model.deletions import Deletion
+from meshkit.base.errors import UsageError
+from meshkit.base.model.changes import Change, ProvisionedCluster
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.gitops import files
+from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.mesh_yaml.build import MeshFile
+from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 from meshkit.provision import configuration
 from meshkit.provision.cloud_provider import CloudProvider
 from meshkit.provision.clouds import CLOUDS

@@ -8,6 +8,13 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 
 from meshkit.api.release_access import Access, ReleaseChoice
+from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UnreachableError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters import clients
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.session import Session
 from meshkit.deploy import differences, healing, losses, records, release_status, revisions, rollbacks
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.field_types import LABEL, MAX_LABEL_LENGTH
@@ -19,14 +26,7 @@ from meshkit.deploy.revisions import Revision
 from meshkit.deploy.run import Run
 from meshkit.deploy.site import Site
 from meshkit.deploy.traffic_control import TrafficControl
-from meshkit.errors import CombinedError, ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.events import Note
-from meshkit.federation.caller import Caller
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.session import Session
-from meshkit.model.deletions import Deletion
+from meshkit.mesh.federation.caller import Caller
 from meshkit.report import deployments as report
 
 
@@ -259,7 +259,7 @@ def _read_sites(session: Session[PlainCluster], name: str) -> dict[str, Site]:
 
 def _open_traffic(access: Access, session: Session[PlainCluster], newest: Record) -> TrafficControl:
     if link := access.find_mesh(session, newest.extent):
-        from meshkit.release_traffic.mesh_traffic import MeshTraffic
+        from meshkit.services.rollouts.mesh_traffic import MeshTraffic
 
         return MeshTraffic(link, session, newest.name)
     return TrafficControl()

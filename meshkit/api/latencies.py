@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 
 from meshkit.api import plain_probes, probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.errors import UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import lookup
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.probes.layers import NETWORK
+from meshkit.base.errors import UsageError
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.plain.settings import AgentSettings
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.specs.request import ProbeRequest, parse_pace

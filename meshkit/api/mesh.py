@@ -9,23 +9,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
-from meshkit.config.duration import parse_option
-from meshkit.consul.config_entries import Action, Intention
-from meshkit.model.exposure import ExposeRequest, Jwt
-from meshkit.model.federation_state import FederationState
+from meshkit.base.config.duration import parse_option
+from meshkit.base.model.exposure import ExposeRequest, Jwt
+from meshkit.base.model.federation_state import FederationState
+from meshkit.mesh.consul.config_entries import Action, Intention
 
 if TYPE_CHECKING:
     from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result
-    from meshkit.expose.flows import TrafficReport
-    from meshkit.expose.steering import Steering
-    from meshkit.federation.caller import Caller
-    from meshkit.federation.context import Context
-    from meshkit.federation.desired.lookup import FederationChoice
-    from meshkit.fleet.steps import Step
+    from meshkit.clusters.steps import Step
+    from meshkit.diagnosis.trace.result import Diagnosis
+    from meshkit.mesh.federation.caller import Caller
+    from meshkit.mesh.federation.context import Context
+    from meshkit.mesh.federation.desired.lookup import FederationChoice
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
-    from meshkit.trace.result import Diagnosis
+    from meshkit.services.expose.flows import TrafficReport
+    from meshkit.services.expose.steering import Steering
 
 
 class Timing(TypedDict, total=False):
@@ -82,7 +82,7 @@ class Mesh:
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""
-        from meshkit.federation.config_entries import service_intentions
+        from meshkit.mesh.federation.config_entries import service_intentions
 
         with self._connect() as (_, context):
             return service_intentions.list_intentions(context)
@@ -201,7 +201,7 @@ class Mesh:
     ) -> TrafficReport:
         """Measure the traffic of an exposure (default: all). ``prices`` are US dollars per GiB by sending cluster."""
         from meshkit.api import traffic
-        from meshkit.expose.prices import load
+        from meshkit.services.expose.prices import load
 
         window_s = parse_option("--for", duration, traffic.MIN_WINDOW_S, traffic.MAX_WINDOW_S)
         with self._connect_for_exposures(partial=True) as (caller, context):
@@ -337,7 +337,7 @@ class Mesh:
         """Return the results of scheduled probes, with their outages."""
         from meshkit.api import probe_runs
         from meshkit.probes.control import results
-        from meshkit.probes.slo import parse_objective
+        from meshkit.probes.evaluation.slo import parse_objective
 
         since_s = parse_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
         conditions = probe_runs.parse_conditions(as_texts(expect))
@@ -391,14 +391,14 @@ class Mesh:
         dry_run: bool,
     ) -> Result:
         from meshkit.api import results, steering
-        from meshkit.federation import runner
+        from meshkit.mesh.federation import runner
 
         with self._connect_for_exposures() as (_, context):
             steps = get_steps(steering.prepare(context, service, datacenter))
             return results.Result(context.federation, (runner.run_dry if dry_run else runner.run)(context, steps))
 
     def _set_intention(self, source: str, destination: str, action: Action | None) -> bool:
-        from meshkit.federation.config_entries import service_intentions
+        from meshkit.mesh.federation.config_entries import service_intentions
 
         source, destination = map(service_intentions.validate_service_name, (source, destination))
         with self._connect() as (_, context):
@@ -413,7 +413,7 @@ class Mesh:
 
     @contextmanager
     def _connect_for_exposures(self, *, partial: bool = False) -> Iterator[tuple[Caller, Context]]:
-        from meshkit.expose.permissions import explain_denial
+        from meshkit.services.expose.permissions import explain_denial
 
         with (
             self._attend() as caller,

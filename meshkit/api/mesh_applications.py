@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from meshkit.api import deployments, digits
 from meshkit.api.release_access import ReleaseChoice
+from meshkit.base.errors import UsageError
+from meshkit.base.model.changes import Change
 from meshkit.deploy import app_yaml
-from meshkit.errors import UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.mesh_yaml.build import DIGITS, MeshFile
-from meshkit.model.changes import Change
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.mesh_yaml.build import DIGITS, MeshFile
 
 
 def check(described: MeshFile) -> None:

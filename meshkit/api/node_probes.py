@@ -10,16 +10,15 @@ from typing import Any
 
 from meshkit.api import plain_probes, probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import Finished, Note, Started
-from meshkit.federation.caller import Caller
-from meshkit.federation.datacenter_values import schedule_values
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.probe_targets.mesh_discovery import discover_mesh
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import AnySession
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Finished, Note, Started
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import AnySession
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.datacenter_values import schedule_values
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.probes import risks
-from meshkit.probes.agent import responder
 from meshkit.probes.node_control import measurement, node_schedules, selection, targets
 from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.node_control.selection import Nodes
@@ -29,6 +28,7 @@ from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.plain import agents, routes, settings
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.settings import PODS, AgentSettings
+from meshkit.probes.pod import responder
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.specs import node_entries
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec

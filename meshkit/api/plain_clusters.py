@@ -7,15 +7,15 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.config import names
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import discover
-from meshkit.fleet import clients, selection
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.contexts import find_context
-from meshkit.fleet.session import Session
-from meshkit.model.federation import DEFAULT_NAMESPACE
+from meshkit.base.config import names
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
+from meshkit.base.model.federation import DEFAULT_NAMESPACE
+from meshkit.clusters import clients, selection
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.contexts import find_context
+from meshkit.clusters.session import Session
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import discover
 from meshkit.probes.plain import installed_agents
 from meshkit.probes.plain.agents import AgentPodRules
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE

@@ -10,26 +10,26 @@ from dataclasses import dataclass, replace
 
 from meshkit.api import probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.errors import UsageError
-from meshkit.events import Finished, Started
-from meshkit.federation.caller import Caller
-from meshkit.federation.cluster_features import read_features
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.contexts import find_context
-from meshkit.fleet.session import AnySession
-from meshkit.probes.agent import responder
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Finished, Started
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.contexts import find_context
+from meshkit.clusters.session import AnySession
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.probes.control import regions, run_reports, runs
 from meshkit.probes.control.credentials import Credentials
-from meshkit.probes.layers import NETWORK
+from meshkit.probes.evaluation.layers import NETWORK
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.plain import agents, load_balancers, routes, settings
 from meshkit.probes.plain.settings import AUTO, PODS, PUBLIC, AgentSettings
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
+from meshkit.probes.pod import responder
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
 from meshkit.probes.specs.service_location import parse_address
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import count
 
 

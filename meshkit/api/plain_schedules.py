@@ -10,19 +10,18 @@ from functools import partial
 
 from meshkit.api import probe_runs
 from meshkit.api.plain_clusters import ClusterChoice
-from meshkit.config.duration import parse_option
+from meshkit.base.config.duration import parse_option
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Note, Started
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters import deletion_plans
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.lease import Lease
+from meshkit.clusters.session import AnySession
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Note, Started
-from meshkit.federation.caller import Caller
-from meshkit.federation.cluster_features import read_features
-from meshkit.fleet import deletion_plans
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.lease import Lease
-from meshkit.fleet.session import AnySession
-from meshkit.model.deletions import Deletion
-from meshkit.probes.agent import responder
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.probes.control import credentials, probe_agent, results, schedules, webhooks
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
@@ -30,6 +29,7 @@ from meshkit.probes.plain import installed_agents, routes, settings, stale_addre
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import LoadBalancers
 from meshkit.probes.plain.settings import AUTO, INTERNAL, PODS, PUBLIC, AgentSettings
+from meshkit.probes.pod import responder
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 

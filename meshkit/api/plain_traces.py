@@ -12,28 +12,28 @@ from meshkit.api import trace_arguments, trace_outages, traces
 from meshkit.api.arguments import Duration, File
 from meshkit.api.import_traces import Continuation
 from meshkit.api.trace_headers import read_headers
-from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.config import duration
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import lookup
-from meshkit.federation.desired.discover import IncompleteSearchError
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.state.state_directory import State
-from meshkit.files import inputs as input_files
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.model.federation import Federation
-from meshkit.pods.images import DEFAULT_IMAGE
-from meshkit.runtime import invocation
-from meshkit.trace.exposed.collect.exports import FULL_NAME
-from meshkit.trace.exposed.collect.ports import find_exported, has_kubernetes_form, is_exposure, may_be_export
-from meshkit.trace.plain import short_forms
-from meshkit.trace.plain.arguments import ObjectName, Target, TraceOptions, Via
-from meshkit.trace.plain.collect.pod_target import read_pod_target
-from meshkit.trace.plain.collect.tracer import Tracer
-from meshkit.trace.result import Diagnosis
-from meshkit.trace.url_path import check_url_path
+from meshkit.base.config import duration
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.files import inputs as input_files
+from meshkit.base.model.federation import Federation
+from meshkit.base.process import invocation
+from meshkit.clusters import clients
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.diagnosis.trace.exposed.collect.exports import FULL_NAME
+from meshkit.diagnosis.trace.exposed.collect.ports import find_exported, has_kubernetes_form, is_exposure, may_be_export
+from meshkit.diagnosis.trace.plain import short_forms
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions, Via
+from meshkit.diagnosis.trace.plain.collect.pod_target import read_pod_target
+from meshkit.diagnosis.trace.plain.collect.tracer import Tracer
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.url_path import check_url_path
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.desired.discover import IncompleteSearchError
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.state.state_directory import State
 
 MAX_CA_BYTES = input_files.MIB
 MAX_TIMEOUT_S = 300.0

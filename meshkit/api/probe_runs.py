@@ -9,25 +9,27 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.api.results import Result
-from meshkit.compatibility.command_line import create_notifier
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import Finished, Note, Observer, Progress, Started, ignore
-from meshkit.federation import lock
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.probe_targets import intention_probes, mesh_runs, mesh_schedules, targets
-from meshkit.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
-from meshkit.federation.state import state_directory
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import deletion_plans
-from meshkit.model.changes import Change, StepResult
-from meshkit.model.federation import Federation
-from meshkit.probes import expect as expectations
-from meshkit.probes import risks, slo
+from meshkit.base.compatibility.command_line import create_notifier
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
+from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.federation import Federation
+from meshkit.clusters import deletion_plans
+from meshkit.mesh.federation import lock
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs, mesh_schedules, targets
+from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
+from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.probes import risks
 from meshkit.probes.control import credentials, local_limits, nearby, runs, schedules, webhooks
-from meshkit.probes.expect import REFUSED, Condition, Verdict
-from meshkit.probes.layers import order
+from meshkit.probes.evaluation import expect as expectations
+from meshkit.probes.evaluation import slo
+from meshkit.probes.evaluation.expect import REFUSED, Condition, Verdict
+from meshkit.probes.evaluation.layers import order
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
@@ -35,7 +37,6 @@ from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec, ScheduleSp
 from meshkit.probes.reasons import OK, REFUSALS
 from meshkit.probes.specs import node_entries, probes
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
-from meshkit.probes.summary import Summary
 from meshkit.report import formatting
 from meshkit.report.probes import schedule as report
 from meshkit.report.probes.budgets import format_availability

@@ -7,16 +7,16 @@ from functools import partial
 from typing import Literal
 
 import meshkit
-from meshkit.backends.base.kube import Ref
-from meshkit.consul import versions
-from meshkit.expose import proxy_config, proxy_objects
-from meshkit.expose.pod.names import PROXY
-from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import MAX_CALLS, Call, call_all
-from meshkit.kubernetes import get_value
-from meshkit.model.federation import Datacenter
-from meshkit.model.federation_state import ProgramState
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.federation_state import ProgramState
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all
+from meshkit.mesh.consul import versions
+from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBE_RELEASE
+from meshkit.services.expose import proxy_config, proxy_objects
+from meshkit.services.expose.pod.names import PROXY
 
 CALLS_PER_CLUSTER = 2
 FIRST_VERSION = "0.1.0"

@@ -8,16 +8,16 @@ from dataclasses import dataclass, replace
 from meshkit.api import deprovisioning, federations, infrastructure, mesh_applications
 from meshkit.api.deprovisioning import Removal
 from meshkit.api.infrastructure import ProvisionResult
-from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.errors import UsageError
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired import desired_state, merge
-from meshkit.federation.mesh_yaml.build import MeshFile
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import clients
-from meshkit.model.changes import Change
-from meshkit.model.deletions import format_deletions
-from meshkit.model.federation import Federation
+from meshkit.base.errors import UsageError
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import format_deletions
+from meshkit.base.model.federation import Federation
+from meshkit.clusters import clients
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import desired_state, merge
+from meshkit.mesh.federation.mesh_yaml.build import MeshFile
+from meshkit.mesh.federation.state.state_directory import State
 from meshkit.provision import contexts
 from meshkit.provision.clouds import LAB
 from meshkit.provision.inventory import Inventory

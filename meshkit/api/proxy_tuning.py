@@ -6,14 +6,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from meshkit.api.results import NamespaceProxies
-from meshkit.config import proxy_settings
-from meshkit.errors import UsageError
-from meshkit.exports import reader
-from meshkit.expose import exposures
-from meshkit.expose.proxy_config import find_places
-from meshkit.federation.context import Context, find_datacenter
-from meshkit.model.exposure import DEFAULT, Place, ProxySettings
-from meshkit.model.federation import Federation
+from meshkit.base.config import proxy_settings
+from meshkit.base.errors import UsageError
+from meshkit.base.model.exposure import DEFAULT, Place, ProxySettings
+from meshkit.base.model.federation import Federation
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.services.exports import reader
+from meshkit.services.expose import exposures
+from meshkit.services.expose.proxy_config import find_places
 
 EXAMPLE = "meshkit expose proxies aks/shop --set cpuLimit=1"
 

@@ -9,14 +9,14 @@ from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from meshkit.config.passphrases import read_passphrase
-from meshkit.errors import CombinedError, MeshkitError, UsageError
-from meshkit.events import Event, Observer, Progress, complete_note
-from meshkit.federation.caller import Caller
-from meshkit.redaction.control_characters import escape_controls
-from meshkit.redaction.messages import redact
-from meshkit.runtime import hints, invocation
-from meshkit.runtime.invocation import Invocation
+from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.events import Event, Observer, Progress, complete_note
+from meshkit.base.process import hints, invocation
+from meshkit.base.process.invocation import Invocation
+from meshkit.base.redaction.control_characters import escape_controls
+from meshkit.base.redaction.messages import redact
+from meshkit.mesh.federation.caller import Caller
 
 
 @contextmanager

@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from meshkit.clusters import clients, selection
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import Session
 from meshkit.deploy import routed_services
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.records import Extent
-from meshkit.federation.caller import Caller
-from meshkit.fleet import clients, selection
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import Session
+from meshkit.mesh.federation.caller import Caller
 
 if TYPE_CHECKING:
-    from meshkit.release_traffic.mesh_link import MeshLink
+    from meshkit.services.rollouts.mesh_link import MeshLink
 
 
 @dataclass(frozen=True)
@@ -56,8 +56,8 @@ class Access:
     def open_mesh(self, name: str = "") -> MeshLink:
         """Connect to the chosen federation, or else to the one with this name, or else to the only one."""
         from meshkit.api import exposing
-        from meshkit.federation.desired.lookup import FederationChoice
-        from meshkit.release_traffic.mesh_link import MeshLink
+        from meshkit.mesh.federation.desired.lookup import FederationChoice
+        from meshkit.services.rollouts.mesh_link import MeshLink
 
         if self._link is None:
             found = FederationChoice(self.choice.federation or name).find(self._caller)

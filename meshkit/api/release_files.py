@@ -8,29 +8,29 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from meshkit.backends.base.deployer import Installation, ReleaseName
-from meshkit.backends.clock import SystemClock
-from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.config import file, tags
-from meshkit.config.names import datacenter_name
-from meshkit.config.tags import has_tags, parse_selectors
+from meshkit.base.config import file, tags
+from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.tags import has_tags, parse_selectors
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Note
+from meshkit.base.redaction.messages import redact
+from meshkit.base.yaml.text import dump_yaml
+from meshkit.clusters import clients, selection
+from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.contexts import find_context
+from meshkit.clusters.session import Session
 from meshkit.deploy import app_yaml, placement, preview, release_charts, release_values
 from meshkit.deploy.app_yaml import App
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.release import Release
 from meshkit.deploy.release_charts import ChartArchive
-from meshkit.errors import UsageError
-from meshkit.events import Note
-from meshkit.federation.caller import Caller
-from meshkit.federation.gitops import files
-from meshkit.federation.gitops.rendering import ChartSource, RenderedRelease, Repository
-from meshkit.fleet import clients, selection
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.contexts import find_context
-from meshkit.fleet.session import Session
-from meshkit.redaction.messages import redact
-from meshkit.release_traffic import gitops_objects
-from meshkit.yaml.text import dump_yaml
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.gitops import files
+from meshkit.mesh.federation.gitops.rendering import ChartSource, RenderedRelease, Repository
+from meshkit.services.rollouts import gitops_objects
 
 FORMS = {"flux": gitops_objects.create_for_flux, "argocd": gitops_objects.create_for_argocd}
 NEWEST_KUBERNETES = "v1.34.0"

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.model.deletions import Approvals
 from meshkit.deploy.outcomes import ClusterChange, Rollout
 from meshkit.deploy.plan_description import describe_rollout
 from meshkit.deploy.planning import Planner
@@ -13,9 +15,7 @@ from meshkit.deploy.release_charts import ChartArchive
 from meshkit.deploy.target import Plan
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.deploy.waves import Waves
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.federation.caller import Caller
-from meshkit.model.deletions import Approvals
+from meshkit.mesh.federation.caller import Caller
 from meshkit.report import deployments as report
 
 

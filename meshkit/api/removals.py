@@ -6,16 +6,16 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from meshkit.api import exposing
-from meshkit.events import Note
-from meshkit.exports import reader, removal
-from meshkit.expose import exposures, proxies
-from meshkit.federation import lock, runner
-from meshkit.federation.caller import Confirm
-from meshkit.federation.context import Context
-from meshkit.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
-from meshkit.fleet import deletion_plans
-from meshkit.model.deletions import Deletion
-from meshkit.model.federation import Datacenter
+from meshkit.base.events import Note
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import deletion_plans
+from meshkit.mesh.federation import lock, runner
+from meshkit.mesh.federation.caller import Confirm
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
+from meshkit.services.exports import reader, removal
+from meshkit.services.expose import exposures, proxies
 
 
 def list_deletions(context: Context, names: Collection[str]) -> list[Deletion]:

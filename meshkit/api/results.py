@@ -6,16 +6,16 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.model.changes import Change, DatacenterUpgrade, StepResult
-from meshkit.model.federation import Federation
-from meshkit.model.federation_state import CheckResult, Problem
-from meshkit.model.renewal import Deadline
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.model.changes import Change, DatacenterUpgrade, StepResult
+from meshkit.base.model.federation import Federation
+from meshkit.base.model.federation_state import CheckResult, Problem
+from meshkit.base.model.renewal import Deadline
 from meshkit.report.plan import READ_ONLY
 
 if TYPE_CHECKING:
-    from meshkit.expose.verification import Answer
-    from meshkit.trace.issues import DoctorReport, Issue
+    from meshkit.diagnosis.trace.issues import DoctorReport, Issue
+    from meshkit.services.expose.verification import Answer
 
 
 @dataclass(frozen=True)

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from meshkit.api.results import IncompleteError, Result
-from meshkit.errors import UsageError
-from meshkit.expose import credentials, namespaces
-from meshkit.federation import lock, node_loss, runner
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.federation.removal import teardown
-from meshkit.federation.rotation import catalog, certificates
+from meshkit.base.errors import UsageError
+from meshkit.mesh.federation import lock, node_loss, runner
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.removal import teardown
+from meshkit.mesh.federation.rotation import catalog, certificates
+from meshkit.services.expose import credentials, namespaces
 
 
 def check_names(names: Sequence[str], *, if_due: bool) -> None:

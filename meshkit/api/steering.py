@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from functools import partial
 
-from meshkit.exports import reader
-from meshkit.expose.steering import Steering
-from meshkit.federation import node_loss
-from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import Call, call_all
+from meshkit.clusters.concurrent_calls import Call, call_all
+from meshkit.mesh.federation import node_loss
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports import reader
+from meshkit.services.expose.steering import Steering
 
 
 def prepare(context: Context, service: str, datacenter: str | None) -> Steering:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from meshkit.events import Message
-from meshkit.federation.context import Context
+from meshkit.base.events import Message
+from meshkit.diagnosis.support import gather
+from meshkit.diagnosis.support.document import File
+from meshkit.mesh.federation.context import Context
 from meshkit.report.html.support import create_index
 from meshkit.report.support import create_reports
-from meshkit.support import gather
-from meshkit.support.document import File
 
 
 def write(context: Context, since_s: float, file: Path | None) -> Path:

@@ -7,20 +7,25 @@ import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 
-from meshkit.backends.kubeconfig_entries import NO_CONTEXTS_HINT, read_contexts, read_current_context, read_namespace
-from meshkit.errors import ForbiddenError, MeshkitError, UsageError
-from meshkit.federation.desired import discover
-from meshkit.federation.desired.lookup import FederationChoice
-from meshkit.federation.state import state_directory
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.contexts import find_context
-from meshkit.model.federation import DEFAULT_NAMESPACE
-from meshkit.platforms.catalog import get_catalog
-from meshkit.trace.plain import short_forms
-from meshkit.trace.plain.arguments import ObjectName, Target
-from meshkit.trace.plain.short_forms import ShortName
+from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
+from meshkit.base.model.federation import DEFAULT_NAMESPACE
+from meshkit.base.platforms.catalog import get_catalog
+from meshkit.clusters import clients
+from meshkit.clusters.backends.kubeconfig_entries import (
+    NO_CONTEXTS_HINT,
+    read_contexts,
+    read_current_context,
+    read_namespace,
+)
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.contexts import find_context
+from meshkit.diagnosis.trace.plain import short_forms
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
+from meshkit.diagnosis.trace.plain.short_forms import ShortName
+from meshkit.mesh.federation.desired import discover
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.state import state_directory
+from meshkit.mesh.federation.state.state_directory import State
 
 
 def expand(

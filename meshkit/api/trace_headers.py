@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from meshkit.api.arguments import as_texts
-from meshkit.errors import UsageError
-from meshkit.files import inputs
-from meshkit.trace.headers import MAX_BYTES, Headers, parse_headers
+from meshkit.base.errors import UsageError
+from meshkit.base.files import inputs
+from meshkit.diagnosis.trace.headers import MAX_BYTES, Headers, parse_headers
 
 
 def read_headers(given: Mapping[str, str] | Sequence[str]) -> Headers:

@@ -7,20 +7,20 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.errors import ForbiddenError
-from meshkit.federation.context import Context
-from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.concurrent_calls import call_all, call_each
-from meshkit.fleet.session import AnySession
-from meshkit.model.federation import DEFAULT_NAMESPACE
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.model.federation import DEFAULT_NAMESPACE
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.session import AnySession
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import outage_records, schedules, sources
-from meshkit.probes.layers import LAYERS, NETWORK
+from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.addresses import get_namespace
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
-from meshkit.trace.result import Diagnosis
 
 PERIOD_S = 86_400.0
 MAX_OUTAGES = 3

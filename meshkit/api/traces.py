@@ -6,18 +6,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from meshkit.api import trace_outages
-from meshkit.federation.context import Context
-from meshkit.trace.exposed.collect import ports
-from meshkit.trace.exposed.collect.gather import trace_ports
-from meshkit.trace.exposed.collect.requests import Request
-from meshkit.trace.exposed.evidence import ExposedPath
-from meshkit.trace.exposed.follow_ups import table as exposed_follow_ups
-from meshkit.trace.headers import Headers
-from meshkit.trace.mesh import arguments
-from meshkit.trace.mesh.collect import gather
-from meshkit.trace.mesh.follow_ups import table as mesh_follow_ups
-from meshkit.trace.result import Diagnosis
-from meshkit.trace.url_path import check_url_path
+from meshkit.diagnosis.trace.exposed.collect import ports
+from meshkit.diagnosis.trace.exposed.collect.gather import trace_ports
+from meshkit.diagnosis.trace.exposed.collect.requests import Request
+from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
+from meshkit.diagnosis.trace.headers import Headers
+from meshkit.diagnosis.trace.mesh import arguments
+from meshkit.diagnosis.trace.mesh.collect import gather
+from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.url_path import check_url_path
+from meshkit.mesh.federation.context import Context
 
 
 def check_arguments(source: str, destination: str, path: str) -> None:

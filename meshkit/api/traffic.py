@@ -5,17 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from meshkit.config.duration import format_duration
-from meshkit.exports import reader
-from meshkit.expose import exposures, proxy_status
-from meshkit.expose.flows import TrafficReport, complete_flows
-from meshkit.expose.meter import Meter, read_sample
-from meshkit.expose.prices import Prices
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.exposure import Place, split_all
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.config.duration import format_duration
+from meshkit.base.model.exposure import Place, split_all
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports import reader
+from meshkit.services.expose import exposures, proxy_status
+from meshkit.services.expose.flows import TrafficReport, complete_flows
+from meshkit.services.expose.meter import Meter, read_sample
+from meshkit.services.expose.prices import Prices
 
 MIN_WINDOW_S = 1.0
 MAX_WINDOW_S = 3600.0

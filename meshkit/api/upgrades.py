@@ -6,18 +6,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from meshkit.api.results import Result
+from meshkit.base.errors import UsageError
+from meshkit.base.model.changes import Change, StepResult, UpgradeTarget
+from meshkit.clusters import deletion_plans
 from meshkit.deploy import chart_files
-from meshkit.errors import UsageError
-from meshkit.federation import lock
-from meshkit.federation.backup import create
-from meshkit.federation.caller import Caller
-from meshkit.federation.charts.description import read_chart
-from meshkit.federation.context import Context
-from meshkit.federation.install import dropped_objects, upgrade_target
-from meshkit.federation.mesh_yaml import consul_chart
-from meshkit.federation.upgrade import datacenter_upgrades, plan
-from meshkit.fleet import deletion_plans
-from meshkit.model.changes import Change, StepResult, UpgradeTarget
+from meshkit.mesh.federation import lock
+from meshkit.mesh.federation.backup import create
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.charts.description import read_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import dropped_objects, upgrade_target
+from meshkit.mesh.federation.mesh_yaml import consul_chart
+from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan
 from meshkit.report import upgrade as report
 
 

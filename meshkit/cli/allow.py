@@ -7,8 +7,8 @@ import typer
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import Destination, ExistingFederation, Source
-from meshkit.consul.config_entries import Action
-from meshkit.expose.pod.names import PROXY
+from meshkit.mesh.consul.config_entries import Action
+from meshkit.services.expose.pod.names import PROXY
 
 HELP = """{summary}, in all datacenters.
 
@@ -27,7 +27,7 @@ def create_app(action: Action, summary: str) -> App:
 
     @app.command(name=action, help=HELP.format(summary=summary, action=action))
     def write(source: Source, destination: Destination, *, federation: ExistingFederation) -> None:
-        from meshkit.expose.planning.configs import PREFIX
+        from meshkit.services.expose.planning.configs import PREFIX
 
         mesh = federation.mesh()
         changed = (mesh.allow if action == "allow" else mesh.deny)(source, destination)

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion
 from meshkit.cli.options import ExistingFederation, Tags
-from meshkit.errors import UsageError
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice
@@ -50,7 +50,7 @@ class AnyClusters(ExistingFederation):
         ``named`` are the clusters in the command's arguments. They count as contexts if there is no federation.
         """
         from meshkit.api.plain_clusters import ClusterChoice
-        from meshkit.federation.desired import lookup
+        from meshkit.mesh.federation.desired import lookup
 
         if self.tags or self.no_mesh:
             if self.name:

@@ -18,10 +18,10 @@ from typing import Annotated, Any
 import typer
 
 import meshkit
+from meshkit.base.errors import MeshkitError
+from meshkit.base.process import invocation, operating_system
 from meshkit.cli import console
 from meshkit.cli.command import Group
-from meshkit.errors import MeshkitError
-from meshkit.runtime import invocation, operating_system
 
 GROUPS = {
     "Create a mesh": {
@@ -229,7 +229,7 @@ def _prepare_process() -> None:
         if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
             signal.signal(number, _interrupt)
     if sys.platform != "linux":
-        from meshkit.runtime import file_limit  # Windows can't import this module
+        from meshkit.base.process import file_limit  # Windows can't import this module
 
         file_limit.raise_limit()
 

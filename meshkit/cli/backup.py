@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
 from meshkit.cli.command import App, DefaultGroup
 from meshkit.cli.options import BackupPassphraseFile, ExistingFederation, Output
 from meshkit.cli.passphrase import ask_backup_passphrase, ask_passphrase
-from meshkit.config.passphrases import read_passphrase
-from meshkit.errors import UnreachableError
 from meshkit.report.formatting import NOTHING, format_time
 
 if TYPE_CHECKING:
-    from meshkit.federation.backup.archive import Backup
+    from meshkit.mesh.federation.backup.archive import Backup
 
 app = App(cls=DefaultGroup)
 
@@ -72,7 +72,7 @@ def inspect(
     ca_passphrase_file: BackupPassphraseFile = None,
 ) -> None:
     """Show what a backup contains, without secrets."""
-    from meshkit.federation.backup.secret_files import read_backup
+    from meshkit.mesh.federation.backup.secret_files import read_backup
 
     found = read_backup(file, read_passphrase(ca_passphrase_file, os.environ), ask_backup_passphrase)
     if output == "json":

@@ -42,7 +42,7 @@ def export_ca(
 
     If the key on this machine is already encrypted, enter its passphrase.
     """
-    from meshkit.federation.backup.secret_files import create_file
+    from meshkit.mesh.federation.backup.secret_files import create_file
 
     _, state = federation.find()
     state.require_ca_key()
@@ -60,7 +60,7 @@ def import_ca(
 ) -> None:
     """Save the CA key on this machine. The key stays encrypted, so signing needs the passphrase."""
     from meshkit.api import backups
-    from meshkit.federation.backup.secret_files import read_file
+    from meshkit.mesh.federation.backup.secret_files import read_file
 
     content = read_file(file, "meshkit ca export FILE")
     found, state = federation.find()

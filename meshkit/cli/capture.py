@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.capture.pcap_writer import CaptureWriter
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output
-from meshkit.errors import UsageError
+from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
 
 if TYPE_CHECKING:
-    from meshkit.capture.recording import Outcome
+    from meshkit.diagnosis.capture.recording import Outcome
 
 app = App()
 MIN_S = 0.1
@@ -98,9 +98,9 @@ def capture(
       meshkit capture --read aks.pcap --connections
     """
     _check(options)
-    from meshkit.capture import recording
+    from meshkit.base.config import duration
     from meshkit.cli import capture_view
-    from meshkit.config import duration
+    from meshkit.diagnosis.capture import recording
 
     for_s = duration.parse_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
     writer = CaptureWriter(options.write, force=options.force, directions=not options.read) if options.write else None
@@ -117,12 +117,12 @@ def capture(
 def _capture_live(
     options: CaptureOptions, federation: ExistingFederation, for_s: float | None, writer: CaptureWriter | None
 ) -> Outcome:
-    from meshkit.capture import recording
-    from meshkit.capture.live.capture_target import find_capture_target
-    from meshkit.capture.live.run import Capture
-    from meshkit.capture.session import CaptureSession
     from meshkit.cli import capture_view
-    from meshkit.federation.context import find_datacenter
+    from meshkit.diagnosis.capture import recording
+    from meshkit.diagnosis.capture.live.capture_target import find_capture_target
+    from meshkit.diagnosis.capture.live.run import Capture
+    from meshkit.diagnosis.capture.session import CaptureSession
+    from meshkit.mesh.federation.context import find_datacenter
 
     with federation.open() as opened:
         dc = find_datacenter(opened, options.datacenter)

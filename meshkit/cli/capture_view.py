@@ -8,12 +8,12 @@ from typing import Any, Self
 
 import typer
 
-from meshkit.capture.live.container import TASK
-from meshkit.capture.session import Result
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Observer, Progress, ignore
 from meshkit.cli import console, streams
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Observer, Progress, ignore
+from meshkit.diagnosis.capture.live.container import TASK
+from meshkit.diagnosis.capture.session import Result
 
 
 def show(result: Result, form: str, *, connections: bool) -> None:

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output
-from meshkit.errors import UnreachableError
 
 if TYPE_CHECKING:
-    from meshkit.federation.certificates import Certificate
+    from meshkit.mesh.federation.certificates import Certificate
 
 MAX_DAYS = 36_500
 DAY_S = 86_400.0
@@ -56,8 +56,8 @@ def certificates(
       meshkit certificates
       meshkit certificates --expiring-within 30d || meshkit federate
     """
-    from meshkit.config.duration import parse_option
-    from meshkit.federation.certificates import list_certificates
+    from meshkit.base.config.duration import parse_option
+    from meshkit.mesh.federation.certificates import list_certificates
 
     limit_s = (
         parse_option("--expiring-within", expiring_within, least_s=0, most_s=MAX_DAYS * DAY_S)

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
-    from meshkit.trace.issues import DoctorReport
+    from meshkit.diagnosis.trace.issues import DoctorReport
 
 app = App()
 UNREACHABLE = frozenset({"api_server_unreachable", "cluster_unreachable"})

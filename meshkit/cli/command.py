@@ -15,9 +15,9 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.models import CommandFunctionType
 
+from meshkit.base.compatibility import command_line
+from meshkit.base.errors import UsageError
 from meshkit.cli import mistakes
-from meshkit.compatibility import command_line
-from meshkit.errors import UsageError
 
 SHARED = frozenset({"kubeconfig", "quiet", "verbose"})
 """Options of ``meshkit`` that can also follow a command, as in ``meshkit status --quiet``."""

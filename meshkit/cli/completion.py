@@ -8,20 +8,20 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from meshkit.errors import PAGES, MeshkitError
+from meshkit.base.errors import PAGES, MeshkitError
 
 
 def contexts(incomplete: str) -> list[str]:
     """Complete kubeconfig contexts. Ignore an unreadable kubeconfig."""
-    from meshkit.backends.kubeconfig_entries import read_contexts
+    from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 
     return [entry.name for entry in read_contexts() if entry.name.startswith(incomplete)]
 
 
 def tags(incomplete: str) -> list[str]:
     """Complete tags for the cloud, such as ``cloud=eks``, and the tags in tags.yaml."""
-    from meshkit.config.tags import load
-    from meshkit.platforms.catalog import get_catalog
+    from meshkit.base.config.tags import load
+    from meshkit.base.platforms.catalog import get_catalog
 
     names = {f"cloud={key}" for key in get_catalog().platforms}
     with suppress(MeshkitError):
@@ -31,7 +31,7 @@ def tags(incomplete: str) -> list[str]:
 
 def datacenters(incomplete: str) -> list[str]:
     """Complete datacenters of the federations on this machine."""
-    from meshkit.federation.state import state_directory
+    from meshkit.mesh.federation.state import state_directory
 
     try:
         identities = [state_directory.State(name).identity() for name in state_directory.known()]
@@ -59,14 +59,14 @@ def mechanisms(incomplete: str) -> list[str]:
 
 def layers(incomplete: str) -> list[str]:
     """Complete the layers that probes can test."""
-    from meshkit.probes.layers import LAYERS
+    from meshkit.probes.evaluation.layers import LAYERS
 
     return [name for name in LAYERS if name.startswith(incomplete)]
 
 
 def parties(incomplete: str) -> list[str]:
     """Complete ``DATACENTER/SERVICE``. Suggest only the probe's service, because completion connects to no cluster."""
-    from meshkit.consul.names import probe_service
+    from meshkit.mesh.consul.names import probe_service
 
     datacenter, slash, service = incomplete.partition("/")
     if not slash:
@@ -77,10 +77,10 @@ def parties(incomplete: str) -> list[str]:
 
 def codes(incomplete: str) -> list[str]:
     """Complete the codes of causes, checks and errors."""
-    from meshkit.health.catalog import CHECKS
-    from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-    from meshkit.trace.mesh.causes import MESH_CAUSES
-    from meshkit.trace.plain.causes import PLAIN_CAUSES
+    from meshkit.diagnosis.health.catalog import CHECKS
+    from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+    from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
+    from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 
     pages: list[Any] = [*MESH_CAUSES, *EXPOSURE_CAUSES, *PLAIN_CAUSES, *CHECKS]
     known = [*(page.code for page in pages), *PAGES]

@@ -14,12 +14,12 @@ from typing import Any
 
 import typer
 
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Observer, ignore
+from meshkit.base.process import hints
+from meshkit.base.redaction.control_characters import escape_controls
 from meshkit.cli import diagnostics, streams
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Observer, ignore
-from meshkit.redaction.control_characters import escape_controls
 from meshkit.report.formatting import table
-from meshkit.runtime import hints
 
 MARK_COLORS = {"✔": typer.colors.GREEN, "✘": typer.colors.RED, "!": typer.colors.YELLOW}
 MARK = re.compile(r"^( *)([✔✘!])", re.MULTILINE)

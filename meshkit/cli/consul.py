@@ -10,11 +10,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import UsageError
+from meshkit.base.redaction.control_characters import escape_controls
 from meshkit.cli import completion, console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
-from meshkit.errors import UsageError
-from meshkit.redaction.control_characters import escape_controls
 
 MAX_STDIN = 4 << 20
 """The limit of stdin in bytes. The server's pod holds the input in memory. Consul limits entries to 512 KiB."""
@@ -53,8 +53,8 @@ def consul(
       meshkit consul -- config write - < resolver.hcl
       meshkit consul --pod consul-server-1 -- info
     """
-    from meshkit.federation import consul_cli
-    from meshkit.federation.context import find_datacenter
+    from meshkit.mesh.federation import consul_cli
+    from meshkit.mesh.federation.context import find_datacenter
 
     command = consul_cli.ConsulCommand(arguments, _read_stdin(arguments))
     with federation.open() as opened:

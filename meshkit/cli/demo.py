@@ -13,10 +13,10 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Yes
-from meshkit.errors import UsageError
 
 app = App()
 
@@ -79,7 +79,7 @@ def demo(
 
 def _change_application(federation: ExistingFederation, clusters: Sequence[str], port: int, *, down: bool) -> None:
     """Install or remove only the application."""
-    from meshkit.demo import installation
+    from meshkit.api.demo import installation
 
     with terminal.attend(timeout=installation.TIMEOUT_S) as caller:
         if down:
@@ -90,7 +90,7 @@ def _change_application(federation: ExistingFederation, clusters: Sequence[str],
 
 
 def _remove(clusters: Sequence[str]) -> None:
-    from meshkit.demo import installation
+    from meshkit.api.demo import installation
     from meshkit.lab import topology
 
     if clusters:
@@ -101,7 +101,7 @@ def _remove(clusters: Sequence[str]) -> None:
 
 
 def _install(clusters: Sequence[str], port: int, *, yes: bool) -> None:
-    from meshkit.demo import installation
+    from meshkit.api.demo import installation
 
     names = tuple(clusters or installation.CLUSTERS)
     with terminal.attend(yes=yes, timeout=installation.TIMEOUT_S) as caller:
@@ -126,8 +126,8 @@ def _describe_shell() -> Iterator[str]:
 
 def _next_steps(names: Sequence[str]) -> Iterator[str]:
     """Yield commands that the user can paste. The first commands set environment variables for the other commands."""
-    from meshkit.demo.installation import FEDERATION
-    from meshkit.federation.state import state_directory
+    from meshkit.api.demo.installation import FEDERATION
+    from meshkit.mesh.federation.state import state_directory
 
     a, b = names
     option = f" --federation {FEDERATION}" if len(state_directory.known()) > 1 else ""

@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.cli import console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import Output, Tags
-from meshkit.model.federation import DEFAULT_NAMESPACE
 
 app = App()
 

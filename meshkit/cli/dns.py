@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.config.duration import parse_timeout
+from meshkit.base.errors import MeshkitError
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output, Timeout
-from meshkit.config.duration import parse_timeout
-from meshkit.errors import MeshkitError
 
 app = App(name="dns", help="Resolve names under .consul, such as web.service.eks.consul, in all pods.")
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")]
@@ -49,7 +49,7 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
 
     Example: meshkit dns status --output json
     """
-    from meshkit.federation.dns import configuration, forwarding
+    from meshkit.mesh.federation.dns import configuration, forwarding
 
     with federation.open() as opened:
         found = opened.each(

@@ -7,9 +7,9 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import PAGES, UsageError
 from meshkit.cli import completion, console
 from meshkit.cli.command import App
-from meshkit.errors import PAGES, UsageError
 
 app = App()
 
@@ -47,13 +47,13 @@ def explain(
 
 def _find_pages() -> dict[str, tuple[str, str]]:
     """Return the short meaning and the full explanation of each code."""
-    from meshkit.checks import check
-    from meshkit.health.catalog import CHECKS
-    from meshkit.trace.cause import render_page
-    from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-    from meshkit.trace.hops import PLAIN_HOPS
-    from meshkit.trace.mesh.causes import MESH_CAUSES
-    from meshkit.trace.plain.causes import PLAIN_CAUSES
+    from meshkit.diagnosis.health.catalog import CHECKS
+    from meshkit.diagnosis.trace.cause import render_page
+    from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+    from meshkit.diagnosis.trace.hops import PLAIN_HOPS
+    from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
+    from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
+    from meshkit.mesh.checks import check
 
     found = {code: (fact, f"{code}: {fact}\n\n  fix: {fix}") for code, (fact, fix) in PAGES.items()}
     found |= {each.code: (f"expected: {each.fact}", check.render_page(each)) for each in CHECKS}

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.model.exposure import EVERYONE
 from meshkit.cli import completion, console
 from meshkit.cli.command import App, DefaultGroup
 from meshkit.cli.federate import print_plan
 from meshkit.cli.options import ExecutionOptions, ExistingFederation, Output
-from meshkit.expose.pod.names import READY, UNKNOWN
-from meshkit.model.exposure import EVERYONE
 from meshkit.report import formatting
+from meshkit.services.expose.pod.names import READY, UNKNOWN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -353,7 +353,7 @@ def delete(
       meshkit expose delete staging/backend             # if several namespaces expose the name
       meshkit drain gke backend && meshkit expose delete backend --from gke
     """
-    from meshkit.expose.exposures import search
+    from meshkit.services.expose.exposures import search
 
     mesh = federation.mesh(yes=execution.yes, timeout=execution.timeout)
     result = mesh.delete_exposure(exposure, sources=sources or (), to=to or (), dry_run=execution.dry_run)

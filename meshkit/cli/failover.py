@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion, console
 from meshkit.cli.command import App, DefaultGroup
 from meshkit.cli.options import ExistingFederation, Output
-from meshkit.errors import UsageError
 
 NEAREST = "nearest"
 
@@ -56,8 +56,8 @@ def configure(
       meshkit failover backend --to nearest
       meshkit failover backend --to eks,gke --dry-run
     """
-    from meshkit.federation import service_failover
-    from meshkit.federation.config_entries import service_intentions
+    from meshkit.mesh.federation import service_failover
+    from meshkit.mesh.federation.config_entries import service_intentions
 
     if service_intentions.validate_service_name(service) == "*":
         raise UsageError("failover needs the name of a service", hint="name one: meshkit failover backend --to nearest")
@@ -85,7 +85,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
       meshkit failover list
       meshkit failover list --output json
     """
-    from meshkit.federation import service_failover
+    from meshkit.mesh.federation import service_failover
 
     with federation.open() as opened:
         found = service_failover.list_failovers(opened)
@@ -104,7 +104,7 @@ def delete(service: Service, *, federation: ExistingFederation) -> None:
     Example:
       meshkit failover delete backend
     """
-    from meshkit.federation import service_failover
+    from meshkit.mesh.federation import service_failover
 
     with federation.open() as opened:
         existed = service_failover.remove(opened, service)

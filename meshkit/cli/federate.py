@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.model.federation import DEFAULT_FEDERATION
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import (
@@ -18,8 +20,6 @@ from meshkit.cli.options import (
     Tags,
 )
 from meshkit.cli.passphrase import ask_passphrase
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.model.federation import DEFAULT_FEDERATION
 from meshkit.report import formatting
 
 if TYPE_CHECKING:

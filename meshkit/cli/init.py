@@ -39,9 +39,9 @@ def init(
       meshkit init > mesh.yaml      # an existing federation
       meshkit federate -f mesh.yaml
     """
-    from meshkit.federation.desired import lookup
-    from meshkit.federation.mesh_yaml.template import dump, template
-    from meshkit.fleet.contexts import find_context
+    from meshkit.clusters.contexts import find_context
+    from meshkit.mesh.federation.desired import lookup
+    from meshkit.mesh.federation.mesh_yaml.template import dump, template
 
     note = "to print a template instead, name its clusters: meshkit init aks eks"
     if clusters:

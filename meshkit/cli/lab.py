@@ -108,8 +108,8 @@ def down(
       meshkit lab down eks     # one cluster
       meshkit lab down         # all clusters
     """
+    from meshkit.base.events import Note
     from meshkit.cli import console
-    from meshkit.events import Note
     from meshkit.lab import lab
 
     with console.narrator() as observe:
@@ -220,8 +220,8 @@ def heal(a: First, b: Second = None) -> None:
 
 
 def _report_other_cuts(a: str, b: str) -> None:
+    from meshkit.base.events import Note
     from meshkit.cli import console
-    from meshkit.events import Note
     from meshkit.lab import lab, places
 
     with console.narrator() as observe:

@@ -89,7 +89,7 @@ class TrafficOptions:
 
     def parse(self) -> settings.SettingsChange:
         """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
-        from meshkit.config import duration
+        from meshkit.base.config import duration
         from meshkit.lab import wan
         from meshkit.lab.traffic import settings
 

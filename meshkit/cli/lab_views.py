@@ -7,12 +7,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from meshkit.config.duration import format_duration
+from meshkit.base.config.duration import format_duration
+from meshkit.base.model.rates import format_rate
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.toolchain import LAB
 from meshkit.lab.traffic import settings
 from meshkit.lab.wan import Link
-from meshkit.model.rates import format_rate
 from meshkit.report.formatting import Table
 
 Links = Mapping[tuple[str, str], Link]

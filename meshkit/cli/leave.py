@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.config.duration import parse_timeout
 from meshkit.cli import completion
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Timeout, Yes
 from meshkit.cli.terminal import confirm
-from meshkit.config.duration import parse_timeout
 
 app = App()
 

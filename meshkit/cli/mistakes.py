@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 
 WORDS = "meshkit.words"
 """The key of the whole command line in the ``meta`` of Typer's context."""
@@ -194,7 +194,7 @@ def _split_lists(words: Sequence[str], listed: str) -> Iterator[str]:
 
 
 def _is_in_context_name(word: str) -> bool:
-    from meshkit.backends.kubeconfig_entries import read_contexts
+    from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 
     context = word.partition("=")[2] or word
     return any(context in entry.name for entry in read_contexts())

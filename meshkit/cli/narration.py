@@ -8,8 +8,8 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from meshkit.base.events import Event, Observer, Progress, Started, complete_note
 from meshkit.cli import streams
-from meshkit.events import Event, Observer, Progress, Started, complete_note
 
 LOG_INTERVAL_S = 30.0
 """Minimum time between two log lines about work in progress, in seconds."""

@@ -17,10 +17,10 @@ from meshkit.cli import completion, terminal
 
 if TYPE_CHECKING:
     from meshkit.api.mesh import Mesh
-    from meshkit.federation.context import Context
-    from meshkit.federation.desired.lookup import FederationChoice
-    from meshkit.federation.state.state_directory import State
-    from meshkit.model.federation import Federation
+    from meshkit.base.model.federation import Federation
+    from meshkit.mesh.federation.context import Context
+    from meshkit.mesh.federation.desired.lookup import FederationChoice
+    from meshkit.mesh.federation.state.state_directory import State
 
 
 Output = Annotated[Literal["table", "json"], typer.Option("--output", "-o", help="Output format.")]
@@ -97,7 +97,7 @@ class ExistingFederation:
     @property
     def choice(self) -> FederationChoice:
         """Return the options for the search for the federation."""
-        from meshkit.federation.desired.lookup import FederationChoice
+        from meshkit.mesh.federation.desired.lookup import FederationChoice
 
         return FederationChoice(self.name, self.contexts, self.namespace)
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import typer
 
-from meshkit.config.passphrases import read_passphrase
-from meshkit.errors import UsageError
+from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.errors import UsageError
 
 CA_KEY = "the CA key"
 

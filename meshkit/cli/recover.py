@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.config.passphrases import read_passphrase
 from meshkit.cli import completion, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import BackupPassphraseFile, Timeout, Yes
 from meshkit.cli.restore import print_result
-from meshkit.config.passphrases import read_passphrase
 
 app = App()
 

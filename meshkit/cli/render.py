@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import FederationSettings, Output
-from meshkit.errors import UsageError
 
 if TYPE_CHECKING:
-    from meshkit.federation.gitops.files import FileFormat
-    from meshkit.federation.gitops.rendering import RenderedDatacenter, Repository
+    from meshkit.mesh.federation.gitops.files import FileFormat
+    from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter, Repository
 
 app = App()
 Form = Literal["values", "manifests", "argocd", "flux", "terraform", "infrastructure"]
@@ -105,7 +105,7 @@ def render(
         _render_infrastructure(settings.file, options.output_dir, output, others)
         return
     from meshkit.api import release_files
-    from meshkit.federation.gitops.rendering import Repository
+    from meshkit.mesh.federation.gitops.rendering import Repository
 
     source = Repository(repository.url, repository.path, repository.branch)
     if release_files.is_app_file(settings.file):
@@ -138,8 +138,8 @@ def _render_federation(
     form: FileFormat | None,
 ) -> None:
     from meshkit.api import federations
-    from meshkit.federation.desired import desired_state
-    from meshkit.federation.gitops import files
+    from meshkit.mesh.federation.desired import desired_state
+    from meshkit.mesh.federation.gitops import files
 
     if form in ("argocd", "flux") and not source.url:
         raise UsageError(f"--as {form} needs the URL of the git repository", hint="add --repo-url URL")

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.config.passphrases import read_passphrase
 from meshkit.cli import completion, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import BackupPassphraseFile, Timeout, Yes
-from meshkit.config.passphrases import read_passphrase
 
 if TYPE_CHECKING:
     from meshkit.api.results import Result

@@ -8,11 +8,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.changes import StepResult
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExecutionOptions, ExistingFederation, PassphraseFile
-from meshkit.errors import MeshkitError
-from meshkit.model.changes import StepResult
 
 SECRETS = ("certificates", "gossip-key", "tokens", "ca", "mesh-ca")
 

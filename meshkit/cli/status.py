@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.cli import console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output, Tags
-from meshkit.errors import UnreachableError, UsageError
 
 if TYPE_CHECKING:
-    from meshkit.model.federation_state import FederationState
+    from meshkit.base.model.federation_state import FederationState
 
 app = App()
 

@@ -10,9 +10,9 @@ from rich.status import Status
 from rich.table import Table
 from rich.text import Text
 
+from meshkit.base.events import Event, Finished, Message, Note, Progress, Started, TaskFailed, complete_note
+from meshkit.base.redaction.control_characters import escape_line
 from meshkit.cli import streams
-from meshkit.events import Event, Finished, Message, Note, Progress, Started, TaskFailed, complete_note
-from meshkit.redaction.control_characters import escape_line
 
 BAR_WIDTH = 30
 

@@ -13,8 +13,8 @@ from typing import Any, TextIO, cast
 
 import typer
 
-from meshkit.redaction.control_characters import escape_controls
-from meshkit.redaction.messages import redact
+from meshkit.base.redaction.control_characters import escape_controls
+from meshkit.base.redaction.messages import redact
 
 
 class _Filter:

@@ -8,10 +8,10 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.config import duration
+from meshkit.base.errors import UsageError
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
-from meshkit.config import duration
-from meshkit.errors import UsageError
 
 app = App()
 

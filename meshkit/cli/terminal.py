@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from meshkit.api.fleet import Fleet
+from meshkit.base.config import duration
+from meshkit.base.config.passphrases import read_passphrase
+from meshkit.base.errors import UsageError
 from meshkit.cli import console
 from meshkit.cli.passphrase import ask_backup_passphrase
-from meshkit.config import duration
-from meshkit.config.passphrases import read_passphrase
-from meshkit.errors import UsageError
 
 if TYPE_CHECKING:
-    from meshkit.federation.caller import Caller
+    from meshkit.mesh.federation.caller import Caller
 
 
 def confirm(question: str, *, yes: bool) -> None:
@@ -48,7 +48,7 @@ def ask(question: str) -> bool:
 @contextmanager
 def attend(*, yes: bool = False, timeout: str | float = "1m", passphrase_file: Path | None = None) -> Iterator[Caller]:
     """Yield the caller of an operation, and print its progress."""
-    from meshkit.federation.caller import Caller
+    from meshkit.mesh.federation.caller import Caller
 
     timeout_s = duration.parse_timeout(timeout)
     passphrase = read_passphrase(passphrase_file, os.environ)

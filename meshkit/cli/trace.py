@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App, Command
 from meshkit.cli.options import ExistingFederation, Yes
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import MeshkitError, UnreachableError
 
 if TYPE_CHECKING:
-    from meshkit.trace.plain.arguments import TraceOptions
-    from meshkit.trace.result import Diagnosis
+    from meshkit.diagnosis.trace.plain.arguments import TraceOptions
+    from meshkit.diagnosis.trace.result import Diagnosis
 
 app = App()
 

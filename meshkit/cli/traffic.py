@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import UnreachableError
+from meshkit.base.process import hints
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output
-from meshkit.errors import UnreachableError
-from meshkit.runtime import hints
 
 app = App()
 PRICE = "US dollars for each GiB that a cluster sends, or with FROM:TO, sends to one other cluster. Repeatable."

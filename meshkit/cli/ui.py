@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli import console, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command import App
-from meshkit.errors import MeshkitError, UsageError
 
 if TYPE_CHECKING:
     from meshkit.ui.pages import ClusterPages
@@ -81,7 +81,7 @@ def _create_pages(
     clusters: AnyClusters, stack: ExitStack, *, allow_changes: bool
 ) -> tuple[ClusterPages, ClusterWatcher]:
     """Return the pages of a federation or of plain clusters, and their watcher. ``stack`` closes the connections."""
-    from meshkit.federation import connections
+    from meshkit.mesh.federation import connections
     from meshkit.ui import plain
     from meshkit.ui.actions import Actions
     from meshkit.ui.pages import LivePages

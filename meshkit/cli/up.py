@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.process import hints
 from meshkit.cli import console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import ExecutionOptions, PassphraseFile
-from meshkit.runtime import hints
 
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult

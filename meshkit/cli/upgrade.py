@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
 from meshkit.cli.command import App
 from meshkit.cli.options import ExecutionOptions, ExistingFederation, RolloutOptions
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import UnreachableError
 
 if TYPE_CHECKING:
-    from meshkit.model.changes import DatacenterUpgrade
-    from meshkit.model.federation import Federation
+    from meshkit.base.model.changes import DatacenterUpgrade
+    from meshkit.base.model.federation import Federation
 
 app = App()
 

@@ -10,12 +10,12 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from meshkit.config import file, schema_base
-from meshkit.config.problem import Problem, Where, create_usage_error
-from meshkit.config.schema_base import describe_unknown
+from meshkit.base.config import file, schema_base
+from meshkit.base.config.problem import Problem, Where, create_usage_error
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.errors import UsageError
 from meshkit.deploy import release_values
 from meshkit.deploy.release import AppFile, Release
-from meshkit.errors import UsageError
 
 EXAMPLE = "follow this example: {clusters: [aks, eks], releases: [{name: backend, chart: ./chart}]}"
 VALUE_DEPTHS = {"values": 3, "valuesByTag": 4, "valuesByCluster": 4}

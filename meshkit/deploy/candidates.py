@@ -6,17 +6,17 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from meshkit.backends.kubeconfig_entries import ContextEntry, read_contexts
-from meshkit.config.names import datacenter_name
-from meshkit.config.schema_base import describe_unknown
-from meshkit.config.tags import has_tags, parse_selectors
+from meshkit.base.config.names import datacenter_name
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.tags import has_tags, parse_selectors
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.clusters.backends.kubeconfig_entries import ContextEntry, read_contexts
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.contexts import find_context
+from meshkit.clusters.selection import Selection
+from meshkit.clusters.session import Session
 from meshkit.deploy import release_values
 from meshkit.deploy.release import Release
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.contexts import find_context
-from meshkit.fleet.selection import Selection
-from meshkit.fleet.session import Session
 
 
 @dataclass(frozen=True)

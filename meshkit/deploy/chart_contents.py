@@ -8,10 +8,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
+from meshkit.base.errors import UsageError
+from meshkit.base.kubernetes import get_value
+from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.deploy import release_values, rendered_objects
-from meshkit.errors import UsageError
-from meshkit.kubernetes import get_value
 
 CRD = "CustomResourceDefinition"
 APIS = "APIVersions"

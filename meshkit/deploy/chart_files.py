@@ -14,8 +14,8 @@ from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
-from meshkit.files.inputs import KIB, MIB, format_size
-from meshkit.yaml import loader as yaml_loader
+from meshkit.base.files.inputs import KIB, MIB, format_size
+from meshkit.base.yaml import loader as yaml_loader
 
 LIMITS = yaml_loader.Limits(size=64 * KIB)
 MAX_UNPACKED = 16 * MIB

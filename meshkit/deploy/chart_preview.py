@@ -7,13 +7,13 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from meshkit.backends.base.deployer import Deployer
-from meshkit.backends.base.kube import Kube, Manifest
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
+from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.deploy import preview, rendered_objects
 from meshkit.deploy.chart_contents import APIS, LOOKUP, REVISION, ChartContents, list_kinds
 from meshkit.deploy.rendered_objects import get_title, is_hook
 from meshkit.deploy.target import Target
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
 
 NO_KIND = re.compile(r'no matches for kind "([^"]*)" in version "([^"]*)"')
 OWNER_ANSWERS = ("cannot be imported", "could not get information about")

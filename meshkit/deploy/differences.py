@@ -9,9 +9,9 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
+from meshkit.base.kubernetes import get_value
+from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.deploy.rendered_objects import get_title
-from meshkit.kubernetes import get_value
 
 HARMLESS = re.compile(
     r"\.(image|imagePullPolicy|\w*[rR]eplicas|\w*[pP]ort|\w+Seconds|\w+Threshold|cpu|memory|storage|type|protocol|schedule"

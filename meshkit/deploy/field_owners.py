@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection
 from functools import reduce
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.deploy import differences
 
 EDITORS = ("kubectl", "oc", "k9s", "dashboard", "Mozilla", "node-fetch", "curl")

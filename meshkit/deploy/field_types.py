@@ -6,8 +6,8 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, Field
 
-from meshkit.config import duration
-from meshkit.config.schema_base import convert_null
+from meshkit.base.config import duration
+from meshkit.base.config.schema_base import convert_null
 
 LABEL = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
 MAX_LABEL_LENGTH = 63

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Note
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.session import Session
 from meshkit.deploy import object_drift, readiness, release_status, routed_services
 from meshkit.deploy.object_drift import Drift
 from meshkit.deploy.records import Entry
 from meshkit.deploy.rollout import roll_out
 from meshkit.deploy.run import Run
 from meshkit.deploy.site import Site
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Note
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.session import Session
-from meshkit.model.deletions import Deletion
 
 
 def find_repairs(session: Session[PlainCluster], sites: Mapping[str, Site], *, secrets: bool) -> dict[str, list[Drift]]:

@@ -5,14 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from meshkit.backends.base.deployer import Deployer
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.deployer import Deployer
 from meshkit.deploy import history, losses, post_renderer, rendered_objects
 from meshkit.deploy.revisions import ABSENT, Revision
 from meshkit.deploy.routed_services import Routes
 from meshkit.deploy.run import Run
 from meshkit.deploy.site import Site
 from meshkit.deploy.target import Target
-from meshkit.errors import MeshkitError
 
 POST_RENDERER_FAILURE = "error while running post render"
 

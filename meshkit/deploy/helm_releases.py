@@ -11,15 +11,15 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from meshkit.backends.base.helm import HelmRelease
-from meshkit.errors import MeshkitError, NotFoundError
-from meshkit.events import Note, Progress
-from meshkit.fleet import deletion_plans
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import get_release_description
-from meshkit.model.changes import Change
-from meshkit.model.deletions import Deletion
+from meshkit.base.errors import MeshkitError, NotFoundError
+from meshkit.base.events import Note, Progress
+from meshkit.base.kubernetes import get_release_description
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters import deletion_plans
+from meshkit.clusters.backends.base.helm import HelmRelease
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 
 MARK = "meshkit "
 """The start of a Helm release's description if meshkit installed the release."""

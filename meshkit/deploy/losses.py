@@ -10,14 +10,14 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Literal, NamedTuple
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.model.deletions import PROTECTED_KINDS, RELEASE, Deletion
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy.rendered_objects import get_title
 from meshkit.deploy.revisions import Revision
 from meshkit.deploy.site import Site
 from meshkit.deploy.target import Target
-from meshkit.errors import ForbiddenError
-from meshkit.kubernetes import get_name, get_value
-from meshkit.model.deletions import PROTECTED_KINDS, RELEASE, Deletion
 
 POLICY = "helm.sh/resource-policy"
 CLAIM = "PersistentVolumeClaim"

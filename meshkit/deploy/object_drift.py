@@ -11,15 +11,15 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import differences, field_owners, losses, rendered_objects
 from meshkit.deploy.outcomes import SECRET_DRIFT
 from meshkit.deploy.site import Site
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.kubernetes import get_value
-from meshkit.model.deletions import Deletion
 
 KEPT = re.compile(r"kubectl\.kubernetes\.io/.*|kubernetes\.io/change-cause|status|finalizers")
 TEMPORARY = ("Job", "Pod")

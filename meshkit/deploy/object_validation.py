@@ -5,15 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from meshkit.backends import api_warnings
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError, UsageError
+from meshkit.clusters.backends import api_warnings
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import release_values
 from meshkit.deploy.chart_contents import CRD
 from meshkit.deploy.preview import CORRECT_HINT
 from meshkit.deploy.rendered_objects import get_events, get_title
 from meshkit.deploy.target import Target
-from meshkit.errors import MeshkitError, NotFoundError, UnreachableError, UsageError
-from meshkit.fleet.concurrent_calls import call_each
 
 INVALID = re.compile(r"cannot be handled as| is invalid: (?!.*allocate)")
 """Refusals that depend only on the object. A running Service has already allocated its own address and node ports."""

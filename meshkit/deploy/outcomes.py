@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from meshkit.errors import UnreachableError
-from meshkit.model.deletions import Deletion
+from meshkit.base.errors import UnreachableError
+from meshkit.base.model.deletions import Deletion
 
 CURRENT = "up to date"
 STANDBY = "standby"

@@ -9,12 +9,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from meshkit.backends.base.kube import Kube
+from meshkit.base.errors import ForbiddenError, UsageError
+from meshkit.base.kubernetes import get_value, is_ready
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.release import Capacity, Placement, Release
-from meshkit.errors import ForbiddenError, UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.kubernetes import get_value, is_ready
 
 MeasureLatency = Callable[[Sequence[PlainCluster], str], Mapping[str, float]]
 """A function that returns the round-trip times in seconds from clusters to a context, by the clusters' names."""

@@ -6,6 +6,10 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Note
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import Session
 from meshkit.deploy import placement, records, release_charts
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.placement import MeasureLatency
@@ -16,10 +20,6 @@ from meshkit.deploy.rollout import get_groups
 from meshkit.deploy.site import Site
 from meshkit.deploy.target import Plan, Target
 from meshkit.deploy.target_factory import TargetFactory
-from meshkit.errors import UsageError
-from meshkit.events import Note
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import Session
 
 
 @dataclass(frozen=True)

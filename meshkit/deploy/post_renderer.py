@@ -6,10 +6,10 @@ import json
 import sys
 from collections.abc import Collection, Sequence
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.yaml.text import dump_yaml
 from meshkit.deploy import rendered_objects, routed_services
 from meshkit.deploy.routed_services import Routes
-from meshkit.errors import MeshkitError
-from meshkit.yaml.text import dump_yaml
 
 
 def get_program(routes: Routes, required: Collection[str] = ()) -> Sequence[str]:

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 
-from meshkit.backends.base.kube import Kube, Manifest, Permission, Ref
-from meshkit.backends.kube_paths import KINDS
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
+from meshkit.base.kubernetes import kubectl, secret_text
+from meshkit.base.redaction.messages import remember
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import release_values, rendered_objects, routed_services
 from meshkit.deploy.chart_contents import ChartContents, list_kinds
 from meshkit.deploy.release import Release
 from meshkit.deploy.rendered_objects import get_title
 from meshkit.deploy.site import Site
 from meshkit.deploy.target import Target
-from meshkit.errors import ForbiddenError, MeshkitError, UnreachableError, UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.kubernetes import kubectl, secret_text
-from meshkit.redaction.messages import remember
 
 CORRECT_HINT = "correct the chart, or the values for this cluster"
 OWN_RIGHTS = {

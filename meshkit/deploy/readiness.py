@@ -9,15 +9,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import get_value, is_ready
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.pod_problems import PodRules
+from meshkit.clusters.pods import PodWatcher, get_unready_reason
+from meshkit.clusters.session import Session
 from meshkit.deploy.rendered_objects import get_title
-from meshkit.errors import ConflictError, ForbiddenError, MeshkitError
-from meshkit.events import Note
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.pod_problems import PodRules
-from meshkit.fleet.pods import PodWatcher, get_unready_reason
-from meshkit.fleet.session import Session
-from meshkit.kubernetes import get_value, is_ready
 
 TASK = "deploy"
 SETTLE_S = 5.0

@@ -10,10 +10,10 @@ from typing import Literal
 
 from pydantic import TypeAdapter
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.errors import MeshkitError
-from meshkit.files import formats
-from meshkit.kubernetes import MANAGED, kubectl
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.base.kubernetes import MANAGED, kubectl
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 
 LABEL = "meshkit.dev/release"
 PREFIX = "meshkit-deploy-"

@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
-from meshkit.config.schema_base import Name, Port, SchemaModel, convert_null, create_validation_error
+from meshkit.base.config.schema_base import Name, Port, SchemaModel, convert_null, create_validation_error
 from meshkit.deploy.field_types import Clusters, Label, Quantity, Seconds, Tags, Text, Values, describe_label
 from meshkit.deploy.strategy import Strategy
 

@@ -14,12 +14,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from meshkit.backends.base.deployer import Deployer
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.clusters.backends.base.deployer import Deployer
 from meshkit.deploy import chart_contents
 from meshkit.deploy.chart_contents import ChartContents
 from meshkit.deploy.chart_files import UnusableError, read_description
 from meshkit.deploy.release import Release
-from meshkit.errors import MeshkitError, UnreachableError, UsageError
 
 HINT = "pass a chart's directory or .tgz file, REPOSITORY/CHART, an oci:// URL, or a name with --repo URL"
 

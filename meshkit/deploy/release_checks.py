@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.backends.base.kube import Manifest
+from meshkit.base.errors import DeadlineError, MeshkitError, UsageError
+from meshkit.base.kubernetes import get_value, is_ready
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.session import Session
 from meshkit.deploy import readiness, rendered_objects, routed_services
 from meshkit.deploy.release import Check
-from meshkit.errors import DeadlineError, MeshkitError, UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.session import Session
-from meshkit.kubernetes import get_value, is_ready
 
 TIMEOUT_S = 10.0
 

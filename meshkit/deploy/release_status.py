@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from meshkit.backends.base.kube import Kube
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import object_drift, readiness, records, rollbacks
 from meshkit.deploy.outcomes import CURRENT, DRIFTED, NOT_READY, RUNNING, STANDBY, HistoryEntry, ReleaseStatus
 from meshkit.deploy.records import Record
 from meshkit.deploy.run import ReleaseLease
 from meshkit.deploy.site import Site
-from meshkit.fleet.cluster import PlainCluster
 
 
 class Sighting(NamedTuple):

@@ -12,13 +12,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.config import file, tags
-from meshkit.config.helm_values import merge
-from meshkit.config.problem import Problem
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.redaction.known_secrets import MIN_LENGTH
-from meshkit.redaction.messages import format_mark, redact, remember
+from meshkit.base.config import file, tags
+from meshkit.base.config.helm_values import merge
+from meshkit.base.config.problem import Problem
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.redaction.known_secrets import MIN_LENGTH
+from meshkit.base.redaction.messages import format_mark, redact, remember
+from meshkit.clusters.cluster import PlainCluster
 
 Values = dict[str, Any]
 Layer = Mapping[str, Any] | Path

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.errors import UsageError
-from meshkit.files.inputs import MIB
-from meshkit.kubernetes import get_value
-from meshkit.yaml import loader as yaml_loader
+from meshkit.base.errors import UsageError
+from meshkit.base.files.inputs import MIB
+from meshkit.base.kubernetes import get_value
+from meshkit.base.yaml import loader as yaml_loader
+from meshkit.clusters.backends.base.kube import Manifest
 
 LIMITS = yaml_loader.Limits(size=16 * MIB, values=1_000_000)
 SEPARATOR = re.compile(rb"^---(?=\s|$)", re.MULTILINE)

@@ -12,12 +12,12 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files.inputs import MIB
+from meshkit.base.kubernetes import create_release_labels, get_release_description, get_value, kubectl, secret_text
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy import rendered_objects
 from meshkit.deploy.release_charts import format_version
-from meshkit.errors import MeshkitError
-from meshkit.files.inputs import MIB
-from meshkit.kubernetes import create_release_labels, get_release_description, get_value, kubectl, secret_text
 
 MAX_BYTES = 64 * MIB
 UNREADY_LABEL = "meshkit.dev/unready-revision"

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from meshkit.backends.base.deployer import Deployer
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Note, Started
+from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import helm_changes, losses, readiness, records, routed_services
 from meshkit.deploy.records import Action, Entry, Record
 from meshkit.deploy.rendered_objects import get_title
@@ -13,10 +17,6 @@ from meshkit.deploy.revisions import Revision
 from meshkit.deploy.run import Run
 from meshkit.deploy.site import Site
 from meshkit.deploy.traffic_control import TrafficControl
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Note, Started
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
 
 
 def find_goals(sites: Mapping[str, Site]) -> dict[str, Revision]:

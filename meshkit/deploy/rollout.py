@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Progress
-from meshkit.fleet.session import C, Session
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Progress
+from meshkit.clusters.session import C, Session
 
 
 def get_groups(session: Session[C], clusters: Iterable[C] | None = None) -> list[Sequence[C]]:

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.kubernetes import get_labels, get_name, get_value
+from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.deploy import rendered_objects
-from meshkit.kubernetes import get_labels, get_name, get_value
-from meshkit.model.exposure import PROXY_LABELS
 
 Routes = Mapping[str, Mapping[str, int]]
 """The proxies' port by the name of a Service and the number of its port."""

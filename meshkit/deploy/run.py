@@ -10,18 +10,18 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Self
 
-from meshkit.backends.base.kube import Kube, Manifest
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.events import Finished, Started
+from meshkit.clusters import command_events
+from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.lease import TIME, Lease, get_operator
+from meshkit.clusters.pods import CHECK_S
+from meshkit.clusters.session import Session
 from meshkit.deploy import history, preview, readiness, records
 from meshkit.deploy.records import Entry, Extent, Record
 from meshkit.deploy.site import Site
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.events import Finished, Started
-from meshkit.fleet import command_events
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.lease import TIME, Lease, get_operator
-from meshkit.fleet.pods import CHECK_S
-from meshkit.fleet.session import Session
 
 
 class ReleaseLease(Lease):

@@ -6,13 +6,13 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from meshkit.backends.base.deployer import ReleaseName
-from meshkit.backends.base.kube import Kube
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.deployer import ReleaseName
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import records, revisions
 from meshkit.deploy.records import Record
 from meshkit.deploy.revisions import Revision, Revisions, Summary
-from meshkit.errors import MeshkitError
-from meshkit.fleet.cluster import PlainCluster
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
-from meshkit.config.schema_base import SchemaModel, convert_null, create_validation_error
+from meshkit.base.config.schema_base import SchemaModel, convert_null, create_validation_error
 from meshkit.deploy.field_types import Clusters, Seconds, Text
 
 OnFailure = Literal["stop", "rollback", "continue"]

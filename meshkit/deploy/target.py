@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from meshkit.backends.base.deployer import Installation
-from meshkit.backends.base.kube import Manifest
+from meshkit.clusters.backends.base.deployer import Installation
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import Session
 from meshkit.deploy.readiness import UNWATCHED
 from meshkit.deploy.records import Extent, Record
 from meshkit.deploy.release import Release
 from meshkit.deploy.site import Site
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import Session
 
 
 @dataclass(frozen=True)

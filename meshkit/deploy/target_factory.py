@@ -10,8 +10,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.backends.base.deployer import Deployer, Installation, Integer
-from meshkit.config import helm_values
+from meshkit.base.config import helm_values
+from meshkit.base.errors import UsageError
+from meshkit.clusters.backends.base.deployer import Deployer, Installation, Integer
 from meshkit.deploy import object_validation, preview, release_checks, release_values, value_settings
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.chart_contents import APIS
@@ -24,7 +25,6 @@ from meshkit.deploy.rendered_objects import get_title
 from meshkit.deploy.site import Site
 from meshkit.deploy.target import Plan, Target
 from meshkit.deploy.value_settings import Setting
-from meshkit.errors import UsageError
 
 MAX_RENDERINGS = 8
 """The number of helm processes for rendering. Each needs about 50 MB."""

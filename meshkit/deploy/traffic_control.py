@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from meshkit.base.errors import MeshkitError
 from meshkit.deploy.routed_services import Routes
 from meshkit.deploy.run import Run
-from meshkit.errors import MeshkitError
 
 
 class GateError(MeshkitError):

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from meshkit.backends.base.deployer import Integer
-from meshkit.errors import UsageError
-from meshkit.yaml.loader import MAX_DEPTH
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml.loader import MAX_DEPTH
+from meshkit.clusters.backends.base.deployer import Integer
 
 # Helm's limits of a list's index, and of the dots in a key.
 MAX_INDEX = 65_536

@@ -7,19 +7,19 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 
-from meshkit.backends.base.deployer import Deployer
+from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError, UnreachableError
+from meshkit.base.events import Finished, Started, TaskFailed
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.backends.base.deployer import Deployer
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.pods import PodError
 from meshkit.deploy import helm_changes, history, losses, preview, readiness, release_checks, release_values, rollbacks
 from meshkit.deploy.records import Entry
 from meshkit.deploy.rollout import roll_out
 from meshkit.deploy.run import Run
 from meshkit.deploy.target import Plan, Target
 from meshkit.deploy.traffic_control import GateError, TrafficControl
-from meshkit.errors import CombinedError, DeadlineError, MeshkitError, UnreachableError
-from meshkit.events import Finished, Started, TaskFailed
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.pods import PodError
-from meshkit.model.deletions import Deletion
 
 
 @dataclass

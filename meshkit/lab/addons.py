@@ -8,8 +8,8 @@ from string import Template
 
 import yaml
 
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import has_condition
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import has_condition
 from meshkit.lab import api, configs, images, network
 from meshkit.lab.command import run
 from meshkit.lab.topology import Cluster

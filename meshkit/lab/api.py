@@ -8,10 +8,10 @@ import socket
 import ssl
 from typing import Any
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab import pki
 from meshkit.lab.topology import Cluster
-from meshkit.redaction.messages import shorten
 
 TIMEOUT_S = 10.0
 PORT = 6443

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 
 INDEX = "index.json"
 MANIFEST = "manifest.json"

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.kubernetes import load_balancer_address
+from meshkit.base.kubernetes import load_balancer_address
 from meshkit.lab import addons, api, cluster_registry, configs, mounts, watch
 from meshkit.lab.topology import Cluster
 

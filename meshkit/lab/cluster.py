@@ -6,14 +6,14 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from meshkit.events import Observer, Progress
+from meshkit.base.events import Observer, Progress
+from meshkit.base.process.threads import Pool
 from meshkit.lab import addons, api, components, configs, containerd, mounts, network, node, pki
 from meshkit.lab.command import kill_all, spawn
 from meshkit.lab.components import CLOUD, TRAFFIC
 from meshkit.lab.toolchain import tool
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.traffic import firewall, settings
-from meshkit.runtime.threads import Pool
 
 TASK = "start cluster"
 

@@ -12,8 +12,8 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.files import formats
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.files import formats
 from meshkit.lab import places
 from meshkit.lab.topology import MAX_CLUSTERS, MAX_NODES, Cluster, lab_folder
 

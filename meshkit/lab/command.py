@@ -12,9 +12,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.base.errors import DeadlineError, MeshkitError
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab.waiting import wait_until
-from meshkit.redaction.messages import shorten
 
 VARIABLE = "MESHKIT_LAB_CLUSTER"
 KILL_TIMEOUT_S = 20

@@ -6,11 +6,11 @@ import shlex
 from collections.abc import Callable
 from pathlib import Path
 
-from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.base.errors import DeadlineError, MeshkitError
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab.command import is_alive, processes
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.waiting import wait_until
-from meshkit.redaction.messages import shorten
 
 READY_TIMEOUT_S = 120
 LAST_LINES = 10

@@ -14,10 +14,10 @@ from collections.abc import Collection
 from hashlib import sha256
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Observer, Started, ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Observer, Started, ignore
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab.topology import cache_folder
-from meshkit.redaction.messages import shorten
 
 PACKAGES = Path(__file__).parent / "tools" / "conda-forge.txt"
 MACHINE = "x86_64"

@@ -6,10 +6,10 @@ import json
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
+from meshkit.base.model.federation import CONSUL_VERSION_LABEL
 from meshkit.lab import cgroups, images, pki, toolchain
 from meshkit.lab.command import run
 from meshkit.lab.topology import Cluster, Node
-from meshkit.model.federation import CONSUL_VERSION_LABEL
 
 DNS_HOST = "0.10"
 """Last two octets of the DNS Service's address."""

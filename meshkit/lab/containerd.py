@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import components, configs, images, isolation, mounts
 from meshkit.lab.archive import ImageArchive
 from meshkit.lab.command import kill_all, run, spawn

@@ -21,11 +21,11 @@ from pathlib import Path, PurePath
 from typing import IO
 from urllib.request import HTTPSHandler, OpenerDirector, build_opener
 
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import Finished, Observer, Progress, Started, ignore
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Finished, Observer, Progress, Started, ignore
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab.topology import cache_folder
 from meshkit.lab.transfer import Transfer
-from meshkit.redaction.messages import shorten
 
 RELEASES = Path(__file__).parent / "tools" / "releases.txt"
 MIRROR = "MESHKIT_TOOLS_MIRROR"

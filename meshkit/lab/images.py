@@ -19,8 +19,8 @@ from dataclasses import dataclass, fields
 from functools import cache
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Observer, Started, ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Observer, Started, ignore
 from meshkit.lab import interpreter, toolchain
 from meshkit.lab.topology import cache_folder
 

@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.process import invocation
+from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
 from meshkit.lab.waiting import wait_until
-from meshkit.runtime import invocation
-from meshkit.yaml import kubeconfig as kubeconfig_yaml
 
 SECTIONS = ("clusters", "users", "contexts")
 PRIVATE = 0o600

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
 
-from meshkit.errors import CombinedError, MeshkitError, UsageError
-from meshkit.events import Finished, Observer, Progress, Started, ignore
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.events import Finished, Observer, Progress, Started, ignore
 from meshkit.lab import (
     archive,
     cluster,

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
-from meshkit.events import Note, Observer
+from meshkit.base.events import Note, Observer
 
 LOCK = Path("/run/meshkit-lab.lock")
 """Lock file that all labs on a machine share, because the labs use the same addresses and interface names."""

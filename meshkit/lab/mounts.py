@@ -10,7 +10,7 @@ import shlex
 import shutil
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 
 OCTAL = re.compile(r"\\([0-7]{3})")
 

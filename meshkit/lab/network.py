@@ -10,7 +10,7 @@ import json
 import shutil
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab.command import run
 from meshkit.lab.topology import HOST_ADDRESS, Cluster, Node
 

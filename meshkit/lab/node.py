@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Literal
 
-from meshkit.kubernetes import has_condition
+from meshkit.base.kubernetes import has_condition
 from meshkit.lab import api, cgroups, components, configs, containerd, isolation, mounts, network
 from meshkit.lab.command import kill_all, spawn
 from meshkit.lab.toolchain import tool

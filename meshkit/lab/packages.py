@@ -12,10 +12,10 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Observer, Started, TaskFailed, ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Observer, Started, TaskFailed, ignore
+from meshkit.base.redaction.messages import shorten
 from meshkit.lab import program
-from meshkit.redaction.messages import shorten
 
 COMMANDS = {
     "containerd": "containerd",

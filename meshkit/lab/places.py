@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab.topology import Cluster, Node
 
 EVERYTHING = "*"

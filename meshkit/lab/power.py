@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import Finished, Observer, Started, ignore
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Finished, Observer, Started, ignore
+from meshkit.base.process.threads import Pool
 from meshkit.lab import api, cluster, cluster_registry, images, lab, network, node, places, preflight
 from meshkit.lab.locks import locked
 from meshkit.lab.topology import Node
-from meshkit.runtime.threads import Pool
 
 STOP_TASK = "stop node"
 START_TASK = "start node"

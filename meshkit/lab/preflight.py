@@ -11,10 +11,10 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from meshkit.errors import CombinedError, MeshkitError
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.process import operating_system
 from meshkit.lab import packages, program, toolchain
 from meshkit.lab.topology import cache_folder, lab_folder
-from meshkit.runtime import operating_system
 
 GIB = 1024**3
 MEMORY_GIB = 3

@@ -10,8 +10,8 @@ import sys
 from collections.abc import Callable
 from textwrap import indent
 
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Event, Finished, Note, Observer, Progress, Started, TaskFailed
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Event, Finished, Note, Observer, Progress, Started, TaskFailed
 
 
 def run(work: Callable[[Observer], object]) -> None:

@@ -22,8 +22,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Note, Observer, Progress, Started, ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
 from meshkit.lab import conda, downloads, program, wheels
 from meshkit.lab.command import run
 from meshkit.lab.topology import cache_folder

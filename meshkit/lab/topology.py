@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 
 MAX_CLUSTERS = 40
 """Maximum number of clusters. The address ranges allow 50, but most machines have too little memory for them."""

@@ -12,7 +12,7 @@ from urllib.error import HTTPError, URLError
 from urllib.parse import urlsplit
 from urllib.request import OpenerDirector, Request
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 
 STALL_S = 30.0
 PAUSE_S = 1.0

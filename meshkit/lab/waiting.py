@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.base.errors import DeadlineError, MeshkitError
 
 POLL_S = 0.1
 

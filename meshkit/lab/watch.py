@@ -8,8 +8,8 @@ import logging
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import Manifest
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import Manifest
 from meshkit.lab import api
 from meshkit.lab.topology import Cluster
 

@@ -13,15 +13,15 @@ import time
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from meshkit.probes import expect
-from meshkit.probes.handshake_budget import HandshakeBudget
-from meshkit.probes.layers import NETWORK
-from meshkit.probes.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.layers import NETWORK
+from meshkit.probes.evaluation.summary import LATE_S
 from meshkit.probes.probe import PEERS, RETRY_PAUSE_S, Probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import LATE_S
+from meshkit.probes.transport.handshake_budget import HandshakeBudget
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 IN_FLIGHT_LIMIT = 4000
 """Maximum number of unfinished probes. Containers usually have enough source ports and file descriptors for them."""

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from meshkit.pods.inside.prometheus import Labels, MetricFamily
+from meshkit.base.pod.prometheus import Labels, MetricFamily
 
 MAX_LABELS = 16
 MAX_LENGTH = 128

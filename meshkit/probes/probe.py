@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from typing import Any, ClassVar, Protocol
 
-from meshkit.pods.inside.prometheus import Labels
+from meshkit.base.pod.prometheus import Labels
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.labels import parse_labels
-from meshkit.probes.loop import Steps
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.transport.loop import Steps
 
 DEFAULT_TIMEOUT_S = 3.0
 DEFAULT_INTERVAL_S = 10.0

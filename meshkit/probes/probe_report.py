@@ -8,12 +8,12 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Literal
 
-from meshkit.probes.expect import REFUSED, Verdict, add_implied, imply_reachable
-from meshkit.probes.layers import Link, links, order
+from meshkit.probes.evaluation.expect import REFUSED, Verdict, add_implied, imply_reachable
+from meshkit.probes.evaluation.layers import Link, links, order
+from meshkit.probes.evaluation.slo import Budget
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.outages.outage import Outage, index_by_series
 from meshkit.probes.probe import Series
-from meshkit.probes.slo import Budget
-from meshkit.probes.summary import Summary, merge_summaries
 
 TargetState = Literal["up", "path down", "target down", "unknown"]
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.labels import parse_labels
-from meshkit.probes.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, Series, create_target
 from meshkit.probes.secret_references import SecretReference

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from meshkit.base.protocols import catalog
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.servers import GREETINGS
-from meshkit.probes.summary import Summary
-from meshkit.protocols import catalog
+from meshkit.probes.transport.servers import GREETINGS
 
 SLOWED = "Agents connect at most every 2 s"
 

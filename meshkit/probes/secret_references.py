@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 
 CONSENT = "meshkit.dev/probe-credentials"
 """The label without which probes can't send a Secret's values. The namespace also has the mesh's keys and tokens."""

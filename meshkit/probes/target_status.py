@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import TargetState, TargetStatus
 from meshkit.probes.reasons import PROBER_FAULTS
-from meshkit.probes.summary import Summary
 
 UNHEALTHY_SHARE = 0.05
 """Maximum share of late and skipped starts for a healthy agent."""

@@ -10,10 +10,10 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.events import Progress
-from meshkit.model.changes import Change
-from meshkit.model.deletions import Deletion
+from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.base.events import Progress
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import Deletion
 from meshkit.provision import configuration, contexts, emptying, failures, losses, recovery
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.inventory import Inventory

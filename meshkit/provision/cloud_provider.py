@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Finished, Note, Progress, Started
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.deletions import Deletion
-from meshkit.platforms.catalog import get_catalog
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Finished, Note, Progress, Started
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.platforms.catalog import get_catalog
+from meshkit.clusters.concurrent_calls import call_all
 from meshkit.provision import contexts, losses, tofu
 from meshkit.provision.cloud_cluster import CloudCluster
 from meshkit.provision.clouds import CLOUDS

@@ -10,7 +10,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.records import Record
 from meshkit.provision.spec import Backend, ClusterSpec

@@ -9,19 +9,19 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from meshkit.backends.credential_plugin import run_plugin
-from meshkit.backends.kubeconfig_files import Entry
-from meshkit.errors import ForbiddenError
-from meshkit.files.private_folder import PrivateFolder
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import Session
-from meshkit.kubernetes import is_ready
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.files.private_folder import PrivateFolder
+from meshkit.base.kubernetes import is_ready
+from meshkit.base.process import invocation
+from meshkit.clusters import clients
+from meshkit.clusters.backends.credential_plugin import run_plugin
+from meshkit.clusters.backends.kubeconfig_files import Entry
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import Session
 from meshkit.lab import kubeconfig
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.inventory import Inventory
 from meshkit.provision.records import Access, Record
-from meshkit.runtime import invocation
 
 CONFLICT = "rename the datacenter, or replace its key cloud with context to use the existing cluster"
 

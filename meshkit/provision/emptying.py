@@ -10,11 +10,11 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import get_claim_names, get_value
-from meshkit.model.deletions import Deletion
+from meshkit.base.errors import DeadlineError, ForbiddenError, MeshkitError, NotFoundError
+from meshkit.base.kubernetes import get_claim_names, get_value
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.session import AnySession
 from meshkit.provision import losses
 from meshkit.provision.losses import CLAIM, HINT, NAMES, POLICY
 from meshkit.provision.records import Record

@@ -9,12 +9,12 @@ import re
 import shlex
 import textwrap
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.base.redaction.messages import redact
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.records import Record
 from meshkit.provision.tofu import INSTALL, PASSPHRASE
 from meshkit.provision.transcript import Transcript
-from meshkit.redaction.messages import redact
 
 MAX_QUOTE = 300
 """AWS and Azure name a missing permission only after a long name of the user."""

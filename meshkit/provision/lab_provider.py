@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.model.changes import Change
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.process.threads import Pool
 from meshkit.lab import cluster_registry, kubeconfig, lab, packages, pki, preflight, toolchain, wan
 from meshkit.lab.traffic.settings import SettingsChange
-from meshkit.model.changes import Change
-from meshkit.model.deletions import Deletion
 from meshkit.provision import contexts, losses
 from meshkit.provision.contexts import CONFLICT
 from meshkit.provision.inventory import Inventory
 from meshkit.provision.losses import Losses
 from meshkit.provision.records import Plan, Record
-from meshkit.runtime.threads import Pool
 
 DELAY_S = 0.035
 

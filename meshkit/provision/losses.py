@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from meshkit.backends.base.kube import Kube, Manifest
-from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.kubernetes import get_value
-from meshkit.model.deletions import Approvals, Deletion
+from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.provision.clouds import LAB
 from meshkit.provision.records import Record
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from meshkit.model.changes import Change, ProvisionedCluster
+from meshkit.base.model.changes import Change, ProvisionedCluster
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.spec import ClusterSpec
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from meshkit.events import Note, Progress
+from meshkit.base.events import Note, Progress
 from meshkit.provision import configuration, failures
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.configuration import LEFTOVERS, MODULES

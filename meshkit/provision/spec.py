@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import BeforeValidator, Field
 
-from meshkit.config.schema_base import SchemaModel, convert_null
+from meshkit.base.config.schema_base import SchemaModel, convert_null
 
 MAX_NODES = 100
 

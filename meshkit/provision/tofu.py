@@ -21,14 +21,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from meshkit.backends.base.clock import Clock
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import Note, Observer
-from meshkit.files.private_folder import FILE_MODE, OTHERS, PrivateFolder
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note, Observer
+from meshkit.base.files.private_folder import FILE_MODE, OTHERS, PrivateFolder
+from meshkit.base.redaction.messages import remember
+from meshkit.clusters.backends.base.clock import Clock
 from meshkit.lab.topology import cache_folder
 from meshkit.provision.configuration import dump, escape_template
 from meshkit.provision.transcript import Transcript
-from meshkit.redaction.messages import remember
 
 PASSPHRASE = "MESHKIT_STATE_PASSPHRASE"  # noqa: S105 - the name of a variable
 MIN_PASSPHRASE = 16

@@ -11,7 +11,7 @@ from collections import deque
 from pathlib import Path
 from typing import Any, Self
 
-from meshkit.model.changes import Change
+from meshkit.base.model.changes import Change
 
 ACTIONS = ("create", "update", "replace", "delete")
 MAX_OTHER_LINES = 30

@@ -8,9 +8,9 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 from itertools import combinations
 
-from meshkit.config.problem import Problem
-from meshkit.config.schema_base import format_value
-from meshkit.errors import UsageError
+from meshkit.base.config.problem import Problem
+from meshkit.base.config.schema_base import format_value
+from meshkit.base.errors import UsageError
 from meshkit.lab import topology
 from meshkit.provision.clouds import CLOUDS, LAB
 from meshkit.provision.spec import Backend, ClusterSpec

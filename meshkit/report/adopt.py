@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from meshkit.errors import MeshkitError
-from meshkit.model.changes import ComparedFact
-from meshkit.model.federation import Federation
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.changes import ComparedFact
+from meshkit.base.model.federation import Federation
 from meshkit.report.formatting import Table
 from meshkit.report.plan import list_datacenters
 

@@ -6,15 +6,15 @@ import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from meshkit.capture.connection import Connection
-from meshkit.capture.icmp import IcmpError, add_errors
-from meshkit.capture.session import Result
-from meshkit.capture.stream import TcpStream
-from meshkit.capture.totals import Destination, SideTotals, Totals
-from meshkit.capture.traffic_type import TrafficType
-from meshkit.model.federation import host_port
+from meshkit.base.model.federation import host_port
+from meshkit.diagnosis.capture.connection import Connection
+from meshkit.diagnosis.capture.icmp import IcmpError, add_errors
+from meshkit.diagnosis.capture.session import Result
+from meshkit.diagnosis.capture.stream import TcpStream
+from meshkit.diagnosis.capture.totals import Destination, SideTotals, Totals
+from meshkit.diagnosis.capture.traffic_type import TrafficType
+from meshkit.probes.evaluation.stats import Sketch
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.stats import Sketch
 from meshkit.report.capture_icmp import describe_errors
 from meshkit.report.formatting import NOTHING, Table, count, format_duration, format_time
 from meshkit.report.live import BROKEN, LiveView

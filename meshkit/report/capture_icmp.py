@@ -6,7 +6,7 @@ import ipaddress
 from collections import Counter
 from collections.abc import Mapping
 
-from meshkit.capture.icmp import IcmpError
+from meshkit.diagnosis.capture.icmp import IcmpError
 from meshkit.probes.reasons import format_one_line
 
 LABELS = {

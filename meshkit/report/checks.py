@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
-from meshkit.model.federation_state import CheckResult
+from meshkit.base.model.federation_state import CheckResult
 from meshkit.report.formatting import count
 from meshkit.report.junit import Case, write_junit
 

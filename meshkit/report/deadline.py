@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.model.renewal import Deadline
+from meshkit.base.model.renewal import Deadline
 from meshkit.report.formatting import format_time
 
 

@@ -6,8 +6,8 @@ import shlex
 from collections import defaultdict
 from collections.abc import Sequence
 
+from meshkit.base.model.deletions import format_deletions
 from meshkit.deploy.outcomes import DRIFTED, NOT_READY, SECRET_DRIFT, UNREACHABLE, HistoryEntry, ReleaseStatus, Rollout
-from meshkit.model.deletions import format_deletions
 from meshkit.report import formatting
 
 MAX_LINES = 20

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from meshkit.diagnosis.trace.issues import DoctorReport, Issue
 from meshkit.report.formatting import count
 from meshkit.report.trace import SIGNS, finding_as_json
-from meshkit.trace.issues import DoctorReport, Issue
 
 
 def as_text(report: DoctorReport) -> str:

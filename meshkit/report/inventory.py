@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from meshkit.model.federation_state import Candidate
-from meshkit.platforms.catalog import get_platform
+from meshkit.base.model.federation_state import Candidate
+from meshkit.base.platforms.catalog import get_platform
 from meshkit.report.formatting import NOTHING, Table
 
 

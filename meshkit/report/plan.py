@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from meshkit.model.changes import Change, StepResult
-from meshkit.model.federation import Federation, host_port
-from meshkit.model.renewal import Deadline
-from meshkit.platforms.catalog import get_platform
+from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.federation import Federation, host_port
+from meshkit.base.model.renewal import Deadline
+from meshkit.base.platforms.catalog import get_platform
+from meshkit.base.process import hints
 from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table
-from meshkit.runtime import hints
 
 SIGNS = {"create": "+", "update": "~", "replace": "~", "delete": "-", "await": "…", "verify": "?"}
 READ_ONLY = frozenset({"await", "verify"})

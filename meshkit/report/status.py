@@ -6,9 +6,8 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import meshkit
-from meshkit.consul.names import SERVER_CERT
-from meshkit.model.federation import host_port
-from meshkit.model.federation_state import (
+from meshkit.base.model.federation import host_port
+from meshkit.base.model.federation_state import (
     CertificateState,
     DatacenterState,
     FederationState,
@@ -16,10 +15,11 @@ from meshkit.model.federation_state import (
     Problem,
     ProgramState,
 )
-from meshkit.model.nodes import LostNode
+from meshkit.base.model.nodes import LostNode
+from meshkit.base.process import hints
+from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table, format_time
-from meshkit.runtime import hints
 
 COLUMNS = (
     "datacenter",

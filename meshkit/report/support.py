@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+from meshkit.diagnosis.support.document import Bundle, File
 from meshkit.report import checks, doctor, probes, status
 from meshkit.report.html.probes import as_html
-from meshkit.support.document import Bundle, File
 
 
 def create_reports(bundle: Bundle) -> Iterator[File]:

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
+from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.issues import Issue
+from meshkit.diagnosis.trace.result import Diagnosis, HopResult
 from meshkit.report.formatting import format_duration
-from meshkit.trace.cause import Finding
-from meshkit.trace.issues import Issue
-from meshkit.trace.result import Diagnosis, HopResult
 
 SIGNS = (
     dict.fromkeys(("healthy", "passes"), "✔")

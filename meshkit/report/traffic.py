@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from meshkit.expose.flows import Flow, TrafficReport
 from meshkit.report.formatting import NOTHING, Table, format_duration, format_share
 from meshkit.report.traffic_order import rank_flows, sort_flows
+from meshkit.services.expose.flows import Flow, TrafficReport
 
 COLUMNS = ("service", "from", "to", "state", "rate", "errors", "p50", "p99", "sent", "received")
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
-from meshkit.expose.flows import Flow
-from meshkit.expose.pod.names import DRAINED, READY
+from meshkit.services.expose.flows import Flow
+from meshkit.services.expose.pod.names import DRAINED, READY
 
 MAX_ERROR_SHARE = 0.01
 REQUEST_BYTES = 1000

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from meshkit.model.changes import DatacenterUpgrade
-from meshkit.model.federation import Federation
+from meshkit.base.model.changes import DatacenterUpgrade
+from meshkit.base.model.federation import Federation
 
 
 def as_text(federation: Federation, upgrades: Sequence[DatacenterUpgrade]) -> Iterator[str]:

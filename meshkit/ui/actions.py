@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from meshkit.consul.config_entries import Intention
-from meshkit.federation.config_entries import service_intentions
-from meshkit.federation.context import Context, find_datacenter
-from meshkit.federation.probe_targets import mesh_runs, targets
-from meshkit.health.doctor import create_route
+from meshkit.diagnosis.health.doctor import create_route
+from meshkit.diagnosis.trace.mesh.collect.gather import Trace
+from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.mesh.federation.probe_targets import mesh_runs, targets
 from meshkit.probes.control import runs
-from meshkit.probes.layers import GATEWAY, NETWORK, RPC
+from meshkit.probes.evaluation.layers import GATEWAY, NETWORK, RPC
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.follow_ups.table import conclude
-from meshkit.trace.result import Diagnosis
 
 COUNT = 10
 INTERVAL_S = 0.2

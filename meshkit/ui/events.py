@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.probes.layers import LAYERS
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.diagnosis.support.clusters import get_last_time
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts
-from meshkit.support.clusters import get_last_time
 from meshkit.ui.history import DAY_S
 from meshkit.ui.overview import Overview
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 
-from meshkit.errors import MeshkitError
-from meshkit.federation import shared_state
-from meshkit.federation.context import Context
-from meshkit.trace.exposed.collect.gather import examine_exposures
-from meshkit.trace.exposed.summary import ExposureSummary
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
+from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation.context import Context
 
 
 def read_exposures(context: Context) -> ExposureSummary:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.outages.outage import Outage
-from meshkit.probes.summary import Summary, merge_summaries
 from meshkit.report.html.markup import Markup
 from meshkit.report.html.timeline import spark
 

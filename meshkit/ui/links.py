@@ -8,10 +8,10 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from statistics import median
 
-from meshkit.expose.flows import Flow, add_flows, complete_flows
-from meshkit.expose.pod.names import DENIED, DRAINED, READY, UNREACHABLE
-from meshkit.health.paths import MAX_LOSS, MIN_LOST, Path
-from meshkit.trace.exposed.summary import BROKEN, ExposureSummary
+from meshkit.diagnosis.health.paths import MAX_LOSS, MIN_LOST, Path
+from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
+from meshkit.services.expose.flows import Flow, add_flows, complete_flows
+from meshkit.services.expose.pod.names import DENIED, DRAINED, READY, UNREACHABLE
 from meshkit.ui.traffic import UNKNOWN
 from meshkit.ui.world import Cluster
 

@@ -6,8 +6,8 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.node_control import node_schedules, selection
 from meshkit.probes.nodes import diagnosis, node_report
 from meshkit.probes.nodes.fault import Fault

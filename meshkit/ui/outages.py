@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import outage_records, results, sources
 from meshkit.probes.outages.records import Records
 

@@ -8,9 +8,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
-from meshkit.expose.flows import Flow
-from meshkit.health.paths import Path, State
-from meshkit.model.federation_state import FederationState, Problem
+from meshkit.base.model.federation_state import FederationState, Problem
+from meshkit.diagnosis.health.paths import Path, State
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.outage import Outage
 from meshkit.probes.outages.records import Records
@@ -18,6 +17,7 @@ from meshkit.report import status
 from meshkit.report.formatting import format_time
 from meshkit.report.probes import outages
 from meshkit.report.traffic import flow_as_json
+from meshkit.services.expose.flows import Flow
 from meshkit.ui import links, releases
 from meshkit.ui.history import DAY_S
 from meshkit.ui.releases import Release

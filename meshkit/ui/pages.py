@@ -11,7 +11,7 @@ from http import HTTPStatus
 from importlib.resources import files
 from typing import Any, ClassVar, NamedTuple
 
-from meshkit.consul.config_entries import ANY, Action, Intention
+from meshkit.mesh.consul.config_entries import ANY, Action, Intention
 from meshkit.report.formatting import format_time
 from meshkit.report.html.markup import Markup
 from meshkit.report.html.page import render_page

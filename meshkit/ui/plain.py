@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from meshkit.api.plain_clusters import Connected
-from meshkit.events import ignore
-from meshkit.fleet import clients
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.events import ignore
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import clients
 from meshkit.ui.pages import ClusterPages
 from meshkit.ui.watch import ClusterWatcher
 from meshkit.ui.world import World

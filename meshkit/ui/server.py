@@ -14,8 +14,8 @@ from importlib.resources import files
 from time import monotonic
 from urllib.parse import parse_qs, unquote, urlsplit
 
-from meshkit.errors import MeshkitError
-from meshkit.pods.inside.server import RequestHandler, Server
+from meshkit.base.errors import MeshkitError
+from meshkit.base.pod.server import RequestHandler, Server
 from meshkit.ui.frame import render_frame
 from meshkit.ui.guard import HEADERS, Guard, RefusedError, check_host, check_post
 from meshkit.ui.pages import HTML, JSON, Answer, ClusterPages

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
-from meshkit.expose.flows import Flow
 from meshkit.report.traffic_order import Key, Rank, rank_flows
+from meshkit.services.expose.flows import Flow
 
 FACTOR = 2.0
 """The factor by which a flow's traffic must change before its row moves."""

@@ -7,18 +7,18 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from meshkit.errors import MeshkitError
-from meshkit.exports import reader
-from meshkit.expose import proxy_status
-from meshkit.expose.flows import Flow, merge_flows
-from meshkit.expose.meter import Meter, read_sample
-from meshkit.expose.pod.names import READY
-from meshkit.expose.proxy_config import find_places
-from meshkit.federation import shared_state
-from meshkit.federation.context import Context
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.model.exposure import Exposure, Place, split_all
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.exposure import Exposure, Place, split_all
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports import reader
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.flows import Flow, merge_flows
+from meshkit.services.expose.meter import Meter, read_sample
+from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.proxy_config import find_places
 
 UNKNOWN = "unknown"
 STEPS = 5

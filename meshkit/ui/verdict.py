@@ -7,15 +7,15 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from meshkit.checks.clusters import REACHABLE
-from meshkit.federation import observe
-from meshkit.health import reader
-from meshkit.health.evaluator import evaluate
-from meshkit.health.observation import Unreadable
-from meshkit.health.paths import WORKING, AgentResults
-from meshkit.model.federation_state import DatacenterState, FederationState, Problem
+from meshkit.base.model.federation_state import DatacenterState, FederationState, Problem
+from meshkit.diagnosis.health import reader
+from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.health.observation import Unreadable
+from meshkit.diagnosis.health.paths import WORKING, AgentResults
+from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.mesh.checks.clusters import REACHABLE
+from meshkit.mesh.federation import observe
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.ui.world import Cluster, Part, World
 
 

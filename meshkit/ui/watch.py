@@ -13,28 +13,28 @@ from itertools import chain
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from meshkit.consul.config_entries import Intention
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.federation import observe
-from meshkit.federation.config_entries import service_intentions
-from meshkit.federation.context import Context
-from meshkit.federation.drift import list_differences
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.concurrent_calls import MAX_CALLS, call_all
-from meshkit.fleet.session import AnySession
-from meshkit.health import paths, reader
-from meshkit.health.paths import AgentResults
-from meshkit.model.federation_state import DatacenterState
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.model.federation_state import DatacenterState
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import MAX_CALLS, call_all
+from meshkit.clusters.session import AnySession
+from meshkit.diagnosis.health import paths, reader
+from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.trace.mesh import catalog
+from meshkit.diagnosis.trace.mesh.evidence import Instance
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.federation import observe
+from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.drift import list_differences
 from meshkit.probes.control import probe_agent, regions, sources
-from meshkit.probes.layers import LAYERS, MESH, NETWORK
+from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.outage import index_by_series
 from meshkit.probes.outages.records import Records
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.summary import Summary
-from meshkit.trace.mesh import catalog
-from meshkit.trace.mesh.evidence import Instance
 from meshkit.ui.events import Event, parse_revision, parse_warning
 from meshkit.ui.exposures import read_exposures
 from meshkit.ui.history import DAY_S, History

@@ -11,15 +11,15 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
+from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.federation_state import DatacenterState
 from meshkit.deploy.release_status import Sighting
-from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.health.paths import AgentResults
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.model.federation_state import DatacenterState
+from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.records import Records
 from meshkit.probes.probe import Series
-from meshkit.trace.exposed.summary import ExposureSummary
 from meshkit.ui.history import History
 from meshkit.ui.traffic import ClusterTraffic
 

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.backends.kube_paths import KINDS, build_path
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.kube_paths import KINDS, build_path
 
 NAMESPACED = re.compile(r"/namespaces/[^/]+(?=/)")
 REQUIREMENT = re.compile(r"[^,(]+(?:\(.*?\))?")

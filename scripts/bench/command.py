@@ -17,10 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART
 from meshkit.cli import console
-from meshkit.errors import MeshkitError
 from meshkit.lab import interpreter
-from meshkit.model.federation import LIGHT_CHART, OFFICIAL_CHART
 
 Figures = dict[str, Any]
 Table = tuple[Sequence[str], Sequence[Sequence[str]]]

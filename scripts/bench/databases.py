@@ -13,12 +13,12 @@ from bench import plain_app, stateful_sets
 from bench.command import Figures
 from bench.exposure import NAMESPACE, TIMEOUT_S, Bench
 from bench.traffic import meshkit
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.events import ignore
+from meshkit.base.events import ignore
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.lab import cluster, cluster_registry, images, lab, toolchain
 from meshkit.lab.command import run
 from meshkit.lab.traffic import settings
-from meshkit.model.federation import Datacenter
 
 CLIENT = Path(__file__).with_name("database_client.py")
 IMAGE = "meshkit.local/etcd:1"

@@ -12,15 +12,15 @@ from pathlib import Path
 from bench import haproxy_chain, plain_app, pod_processes
 from bench.command import Figures
 from bench.exposure import NAMESPACE, TIMEOUT_S, Bench, create_address
-from meshkit.backends.base.kube import Kube, Ref
-from meshkit.consul.names import GATEWAY_SELECTOR
-from meshkit.errors import MeshkitError
-from meshkit.expose.pod.names import PROXY
-from meshkit.expose.proxy_objects import SELECTOR
-from meshkit.kubernetes import get_value
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import get_value
+from meshkit.clusters.backends.base.kube import Kube, Ref
 from meshkit.lab import lab, wan
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.proxy_objects import SELECTOR
 
 CLIENT = Path(__file__).with_name("download_client.py")
 PROGRAM = Path(__file__).with_name("download_server.py")

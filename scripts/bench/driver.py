@@ -13,8 +13,8 @@ from typing import Any
 
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, Series, create_target, list_references
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 LATE_S = 0.05
 MARGIN_S = 0.001

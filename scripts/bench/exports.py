@@ -14,16 +14,16 @@ from bench.exposure import TIMEOUT_S
 from bench.ground import cpu_s
 from bench.plain_app import CLIENT, PORT, SERVER
 from bench.traffic import meshkit, open_federation
-from meshkit.backends.base.kube import Kube
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.cli import terminal
 from meshkit.cli.options import ExistingFederation
-from meshkit.errors import MeshkitError
-from meshkit.exports.manifests import COMPONENT
-from meshkit.expose.proxy_objects import SELECTOR
+from meshkit.clusters.backends.base.kube import Kube
 from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
-from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.services.exports.manifests import COMPONENT
+from meshkit.services.expose.proxy_objects import SELECTOR
 
 NAMES = ("exports-a", "exports-b", "exports-c")
 NAMESPACE = "bench-exports"

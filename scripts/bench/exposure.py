@@ -14,18 +14,18 @@ from bench.plain_app import CLIENT, PORT, SERVER
 from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod, meshkit
 from meshkit.api import exposing
-from meshkit.backends.base.kube import Kube, Manifest, Ref
+from meshkit.base.kubernetes import get_value, load_balancer_address
+from meshkit.base.model.exposure import ExposeRequest
+from meshkit.base.model.federation import Datacenter
 from meshkit.cli import terminal
 from meshkit.cli.options import ExistingFederation
-from meshkit.expose import exposures, verification
-from meshkit.federation.caller import Caller
-from meshkit.federation.context import Context
-from meshkit.kubernetes import get_value, load_balancer_address
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
-from meshkit.model.exposure import ExposeRequest
-from meshkit.model.federation import Datacenter
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import exposures, verification
 
 NAMESPACE = "bench-expose"
 NAME = "bench"

@@ -10,13 +10,13 @@ from typing import Any
 
 import h11
 
-from meshkit.probes.loop import Wait
+from meshkit.base.protocols.http1 import HEAD_LIMIT, Headers
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.protocols.http1 import HEAD_LIMIT, Headers
+from meshkit.probes.transport.loop import Wait
 
 
 def exchange(

@@ -12,12 +12,12 @@ from pathlib import Path
 
 from bench import plain_app
 from bench.exposure import NAMESPACE, Bench, create_address
-from meshkit.backends.base.kube import Kube, Manifest
-from meshkit.errors import MeshkitError
-from meshkit.events import ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import ignore
+from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.lab import images, lab
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 IMAGE = "meshkit.local/haproxy:1"
 PORT = 8083

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from functools import cache
 from hashlib import sha256
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.backends.kube_paths import KINDS
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.kube_paths import KINDS
 
 PODS = 5000
 NODES = 500

@@ -14,7 +14,7 @@ from pathlib import Path
 from bench.command import Figures, say
 from bench.simulation import write_kubeconfig
 from bench.traffic import MESHKIT
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import toolchain
 
 PARALLEL = 20

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.ground import Ground, end
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
 

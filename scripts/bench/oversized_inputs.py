@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
-from meshkit.federation.backup import encryption
-from meshkit.files.inputs import GIB, MIB
+from meshkit.base.files.inputs import GIB, MIB
+from meshkit.mesh.federation.backup import encryption
 
 LARGE = 700 * MIB
 BACKUP_OVERHEAD = len(encryption.MAGIC) + encryption.SALT_BYTES + encryption.NONCE_BYTES + encryption.TAG_BYTES

@@ -7,9 +7,9 @@ import json
 from random import Random
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.consul import images
-from meshkit.pods.images import DEFAULT_IMAGE
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.mesh.consul import images
 
 SERVER = "server"
 CLIENT = "client"

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from meshkit.backends.base.kube import Kube
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import get_value
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import get_value
+from meshkit.clusters.backends.base.kube import Kube
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 

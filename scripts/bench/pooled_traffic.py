@@ -16,7 +16,7 @@ from bench import outages
 from bench.command import Figures, say
 from bench.pooled_client import WRONG_DIGEST
 from bench.traffic import Pod
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab.command import run
 
 CLIENT = Path(__file__).with_name("pooled_client.py")

@@ -16,8 +16,8 @@ from typing import Any
 
 from bench import https_server
 from bench.ground import OTHER_CORE, PARTS, PROBER_CORE, Ground, cpu_s, end
-from meshkit.errors import MeshkitError
-from meshkit.events import Observer, ignore
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Observer, ignore
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
 

@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from meshkit.events import ignore
+from meshkit.base.events import ignore
 from meshkit.lab import images, toolchain
 from meshkit.lab.command import run
 

@@ -15,23 +15,23 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul import envoy, placement
-from meshkit.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
-from meshkit.consul.names import CA, SERVER_API
-from meshkit.errors import MeshkitError
-from meshkit.events import Progress
-from meshkit.federation import compare_and_set, service_failover
-from meshkit.federation.components import Workload
-from meshkit.federation.config_entries import service_intentions, stores
-from meshkit.federation.context import Context
-from meshkit.federation.datacenter_values import choose_probe_images
-from meshkit.federation.install.workloads import wait_until_ready
-from meshkit.federation.manifests import CA_COPIES
-from meshkit.fleet import deletion_plans
-from meshkit.fleet.protected_objects import ProtectedObjects
-from meshkit.kubernetes import MANAGED, secret_text
-from meshkit.model.federation import Datacenter
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Progress
+from meshkit.base.kubernetes import MANAGED, secret_text
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import deletion_plans
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.protected_objects import ProtectedObjects
+from meshkit.mesh.consul import envoy, placement
+from meshkit.mesh.consul.config_entries import INTENTIONS, RESOLVER, SERVICE_DEFAULTS, Intention, create_entry
+from meshkit.mesh.consul.names import CA, SERVER_API
+from meshkit.mesh.federation import compare_and_set, service_failover
+from meshkit.mesh.federation.components import Workload
+from meshkit.mesh.federation.config_entries import service_intentions, stores
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.datacenter_values import choose_probe_images
+from meshkit.mesh.federation.install.workloads import wait_until_ready
+from meshkit.mesh.federation.manifests import CA_COPIES
 
 TASK = "services"
 NAMESPACE = "bench-sidecars"

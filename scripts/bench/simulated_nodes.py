@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.node_control import targets
 from meshkit.probes.nodes import planning
 from meshkit.probes.nodes.inventory import Node
@@ -17,7 +18,6 @@ from meshkit.probes.probe import Probe, Series
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.sample import Sample
 from meshkit.probes.specs.request import parse_pace
-from meshkit.probes.summary import Summary
 
 GATEWAYS = {"eks": [("192.0.2.1", 443)], "gke": [("192.0.2.2", 443)]}
 

@@ -28,24 +28,24 @@ import yaml
 from websocket import ABNF
 
 from bench import api_objects, large_cluster
-from meshkit.backends.base.kube import Manifest
-from meshkit.backends.clock import SystemClock
-from meshkit.backends.kube_paths import build_path
-from meshkit.consul.names import GATEWAY, KEEPER, SERVERS, probe_service
-from meshkit.events import ignore
-from meshkit.federation import future_certificates, manifests
-from meshkit.federation.context import Context
-from meshkit.federation.install import releases
-from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.federation.state.state_directory import State
-from meshkit.federation.steps import trust
-from meshkit.kubernetes import create_release_labels
-from meshkit.model.federation import Datacenter
-from meshkit.probes.agent.recent import COLUMNS
+from meshkit.base.events import ignore
+from meshkit.base.kubernetes import create_release_labels
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.clock import SystemClock
+from meshkit.clusters.backends.kube_paths import build_path
+from meshkit.mesh.consul.names import GATEWAY, KEEPER, SERVERS, probe_service
+from meshkit.mesh.federation import future_certificates, manifests
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.mesh_yaml.build import from_arguments
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.federation.steps import trust
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod.recent import COLUMNS
 from meshkit.probes.probe import Series
-from meshkit.probes.summary import Summary
 
 LATENCY_S = 0.05
 DAY_S = 86_400

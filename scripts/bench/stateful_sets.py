@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from meshkit.backends.base.kube import Manifest
+from meshkit.clusters.backends.base.kube import Manifest
 
 
 def create_members(

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.outages import Request
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.cli.options import ExistingFederation
-from meshkit.errors import MeshkitError
 from meshkit.lab import lab, toolchain
-from meshkit.model.federation import Datacenter, Federation
 
 MESHKIT = str(Path(sys.executable).with_name("meshkit"))
 CLIENT = Path(__file__).with_name("client.py")

@@ -16,8 +16,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bench import api_objects
 from bench.simulation import LATENCY_S, JsonHandler
-from meshkit.backends.base.kube import Manifest
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.clusters.backends.base.kube import Manifest
 
 CLUSTERS = defaultdict[str, dict[str, Manifest]](dict)
 PROTOBUF = b"k8s\0"

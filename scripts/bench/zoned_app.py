@@ -14,10 +14,10 @@ from bench.exposure import NAMESPACE, Bench
 from bench.plain_app import CLIENT, PORT, SERVER
 from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod
-from meshkit.backends.base.kube import Kube, Manifest
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.lab import cluster_registry
 from meshkit.lab.topology import Node
-from meshkit.model.federation import Datacenter
 
 HTTP = "bench"
 TCP = "bench-tcp"

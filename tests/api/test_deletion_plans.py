@@ -13,19 +13,19 @@ from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from fakes.proxies import FakeProxies
 from meshkit.api import backups, digits, federations, health, removals
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError
-from meshkit.events import Message, Note, ignore
-from meshkit.federation import connections, runner
-from meshkit.federation.backup.create import create_backup
-from meshkit.federation.caller import Caller
-from meshkit.federation.desired.desired_state import DesiredState
-from meshkit.federation.install import charts, releases
-from meshkit.federation.probe_targets import mesh_schedules
-from meshkit.federation.rotation import catalog
-from meshkit.federation.state.secrets import GOSSIP
-from meshkit.fleet import clients, deletion_plans
-from meshkit.kubernetes import MANAGED
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Message, Note, ignore
+from meshkit.base.kubernetes import MANAGED
+from meshkit.clusters import clients, deletion_plans
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import connections, runner
+from meshkit.mesh.federation.backup.create import create_backup
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired.desired_state import DesiredState
+from meshkit.mesh.federation.install import charts, releases
+from meshkit.mesh.federation.probe_targets import mesh_schedules
+from meshkit.mesh.federation.rotation import catalog
+from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.report import status
 

@@ -9,9 +9,9 @@ import pytest
 
 import meshkit
 from fakes.backends import replace_backends
-from meshkit.backends.helm_command import run_coroutine
-from meshkit.federation import lock
-from meshkit.fleet.concurrent_calls import call_each
+from meshkit.clusters.backends.helm_command import run_coroutine
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.mesh.federation import lock
 
 
 @pytest.fixture(autouse=True)

@@ -11,9 +11,9 @@ from typing import Any
 import yaml
 
 from linux_only import find_lab_tool
-from meshkit.config.helm_values import merge
-from meshkit.federation.datacenter_values import consul_values, probe_values
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.config.helm_values import merge
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.mesh.federation.datacenter_values import consul_values, probe_values
 
 CHARTS = Path(__file__).parents[2] / "charts"
 NAMES = ("consul", "mesh-probe", "mesh-probe-schedule")

@@ -12,8 +12,8 @@ import yaml
 
 from charts import rendering, start_scripts
 from fakes.federation import FakeFederation, officially
-from meshkit.federation import runner, service_failover
-from meshkit.model.federation_state import ServiceFailover
+from meshkit.base.model.federation_state import ServiceFailover
+from meshkit.mesh.federation import runner, service_failover
 
 FOLDER = "consul-1.22.7"
 

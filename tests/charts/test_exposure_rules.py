@@ -8,12 +8,12 @@ import yaml
 
 from charts.rendering import CHARTS
 from linux_only import require_programs
-from meshkit.expose.pod import health
-from meshkit.expose.pod.names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
-from meshkit.expose.pod.task_errors import MISSING
-from meshkit.expose.pod.view import Avoidance, View
-from meshkit.pods.inside.prometheus import format_metrics
-from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.base.pod.prometheus import format_metrics
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.services.expose.pod import health
+from meshkit.services.expose.pod.names import DRAINED, MEMORY, NO_PODS, READY, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.task_errors import MISSING
+from meshkit.services.expose.pod.view import Avoidance, View
 
 CHART = CHARTS / "mesh-probe"
 RULES = (CHART / "files" / "exposure-rules.yaml").read_text()

@@ -15,16 +15,16 @@ import yaml
 
 from charts.rendering import CHARTS
 from linux_only import require_programs
-from meshkit.expose.pod import counters
-from meshkit.pods.inside import prometheus
-from meshkit.probes.agent import peer_results
-from meshkit.probes.agent.metrics import Metrics
+from meshkit.base.pod import prometheus
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes.inventory import LOST
+from meshkit.probes.pod import peer_results
+from meshkit.probes.pod.metrics import Metrics
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import TargetStatus
 from meshkit.probes.reasons import OK, PROBER_FAULTS
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
+from meshkit.services.expose.pod import counters
 
 CHART = CHARTS / "mesh-probe"
 TESTS = Path(__file__).with_name("rules_test.yaml")

@@ -4,11 +4,11 @@ import pytest
 
 from charts.rendering import ARCHIVE, CHARTS, KEEPER_ARCHIVE
 from linux_only import find_lab_tool
-from meshkit.backends.helm import HelmClient
-from meshkit.errors import MeshkitError
-from meshkit.federation.datacenter_values import probe_values
-from meshkit.federation.preflight.chart_values import create_chart_error
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.helm import HelmClient
+from meshkit.mesh.federation.datacenter_values import probe_values
+from meshkit.mesh.federation.preflight.chart_values import create_chart_error
 
 
 @pytest.mark.parametrize(

@@ -16,13 +16,13 @@ import yaml
 from charts.rendering import ADDRESSES
 from fakes.federation import OFFICIAL, described, officially
 from linux_only import find_lab_tool
-from meshkit.backends.helm import HelmClient
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.clusters.backends.helm import HelmClient
 from meshkit.deploy import helm_releases
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.federation.charts.official import keys
-from meshkit.federation.datacenter_values import consul_values
-from meshkit.federation.preflight import chart_values
+from meshkit.mesh.federation.charts.official import keys
+from meshkit.mesh.federation.datacenter_values import consul_values
+from meshkit.mesh.federation.preflight import chart_values
 
 FEDERATION = officially(described())
 EKS = FEDERATION.secondaries[0]

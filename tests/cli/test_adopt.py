@@ -10,11 +10,11 @@ import pytest
 
 from fakes.federation import FakeFederation, described
 from fakes.installations import CHART, Made, create_intermediate, install, values
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import future_certificates, runner, shared_state
-from meshkit.federation.state.secrets import FederationSecrets
-from meshkit.federation.state.state_directory import State
-from meshkit.pki.material import GossipKey
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import future_certificates, runner, shared_state
+from meshkit.mesh.federation.state.secrets import FederationSecrets
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.pki.material import GossipKey
 
 Meshkit = Callable[..., Any]
 

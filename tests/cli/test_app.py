@@ -12,9 +12,9 @@ import pytest
 import typer
 
 from meshkit import __version__
+from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
 from meshkit.cli import app, console
-from meshkit.errors import CombinedError, MeshkitError, UnreachableError
-from meshkit.federation.state import state_directory
+from meshkit.mesh.federation.state import state_directory
 
 Meshkit = Callable[..., Any]
 HEAVY = ("kubernetes", "pydantic", "rich", "pyhelm3", "consul", "cryptography", "yaml")
@@ -33,8 +33,8 @@ def test_help_imports_no_large_library(arguments: list[str]) -> None:
 
 def test_status_imports_no_library_that_it_does_not_use() -> None:
     script = (
-        "import sys\nfrom meshkit.cli import narration, status\nfrom meshkit.federation.desired import lookup\n"
-        "from meshkit.federation import connections, drift, observe\n"
+        "import sys\nfrom meshkit.cli import narration, status\nfrom meshkit.mesh.federation.desired import lookup\n"
+        "from meshkit.mesh.federation import connections, drift, observe\n"
         "print(sorted(set(sys.modules) & {'rich', 'dns', 'pyhelm3'}))"
     )
     assert subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout == "[]\n"

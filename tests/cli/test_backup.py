@@ -11,15 +11,15 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation, officially
-from meshkit.backends.base.kube import Kube
-from meshkit.errors import MeshkitError
-from meshkit.federation import runner
-from meshkit.federation.backup import archive
-from meshkit.federation.backup.create import STEP
-from meshkit.federation.rotation import gossip_key
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import clients
-from meshkit.model.federation import Datacenter
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.federation.backup.create import STEP
+from meshkit.mesh.federation.rotation import gossip_key
+from meshkit.mesh.federation.state.state_directory import State
 
 Meshkit = Callable[..., Any]
 

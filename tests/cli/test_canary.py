@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.consul import names
+from meshkit.mesh.consul import names
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 Meshkit = Callable[..., Any]

@@ -10,8 +10,8 @@ import pytest
 
 from fakes import envoy as pages
 from fakes.federation import FakeFederation
-from meshkit.consul.names import GATEWAY_SELECTOR
-from meshkit.federation import runner
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 SPIFFE = "spiffe://11111111-2222-3333-4444-555555555555.consul/ns/default/dc/aks/svc/web"

@@ -11,7 +11,7 @@ import pytest
 
 from fakes.federation import FakeFederation, described
 from fakes.kube import FakeCluster
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 

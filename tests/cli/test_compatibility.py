@@ -13,15 +13,15 @@ import pytest
 import typer
 
 from fakes import evidence
+from meshkit.base.compatibility import command_line
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import UsageError
 from meshkit.cli import command, completion
 from meshkit.cli.app import app
-from meshkit.compatibility import command_line
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import UsageError
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import Rule
 from meshkit.probes.specs import probes
 from meshkit.report import trace
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import Rule
 
 Meshkit = Callable[..., Any]
 

@@ -12,10 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
+from meshkit.base.errors import MeshkitError
 from meshkit.cli.consul import MAX_STDIN
-from meshkit.errors import MeshkitError
-from meshkit.federation.consul_cli import ConsulCommand, Outcome, read_output
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation.consul_cli import ConsulCommand, Outcome, read_output
 
 Meshkit = Callable[..., Any]
 

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 import yaml
 
-from meshkit.backends.kubeconfig_entries import read_contexts
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion
-from meshkit.errors import UsageError
-from meshkit.federation.mesh_yaml.build import from_arguments
-from meshkit.fleet import contexts
+from meshkit.clusters import contexts
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.mesh.federation.mesh_yaml.build import from_arguments
 
 ARN = "arn:aws:eks:eu-west-1:123456789012:cluster/prod"
 GKE = "gke_shop-123_europe-west1-b_prod"

@@ -17,10 +17,10 @@ import typer
 
 from fakes.federation import FakeFederation
 from fakes.servers import CertificateFiles, api_server
+from meshkit.base.errors import MeshkitError
 from meshkit.cli.app import app
-from meshkit.errors import MeshkitError
-from meshkit.federation import runner
 from meshkit.lab import lab, packages, preflight, toolchain
+from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 

@@ -7,13 +7,13 @@ import pytest
 
 from cli.test_backup import lose_primary
 from fakes.federation import officially
-from meshkit.backends.base.kube import Ref
-from meshkit.consul import names
-from meshkit.errors import UnreachableError
-from meshkit.federation import future_certificates, manifests, runner, server_reload
-from meshkit.federation.backup import archive
-from meshkit.kubernetes import secret_text
-from meshkit.pki import inspect
+from meshkit.base.errors import UnreachableError
+from meshkit.base.kubernetes import secret_text
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.consul import names
+from meshkit.mesh.federation import future_certificates, manifests, runner, server_reload
+from meshkit.mesh.federation.backup import archive
+from meshkit.mesh.pki import inspect
 
 YEAR_S = 365 * 86400
 FUTURE = Ref("Secret", names.FUTURE_CERTS, "consul")

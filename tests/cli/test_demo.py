@@ -12,12 +12,12 @@ import pytest
 from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
 from meshkit.api import digits
-from meshkit.demo import page_server
-from meshkit.demo.installation import FEDERATION
-from meshkit.federation.state.state_directory import State
+from meshkit.api.demo import page_server
+from meshkit.api.demo.installation import FEDERATION
 from meshkit.lab import cluster_registry, lab, packages, preflight, toolchain, wan
 from meshkit.lab.topology import Cluster
 from meshkit.lab.traffic.settings import SettingsChange
+from meshkit.mesh.federation.state.state_directory import State
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 
 Meshkit = Callable[..., Any]

@@ -11,17 +11,17 @@ from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, list_kills
 from meshkit import Fleet
 from meshkit.api import latencies
-from meshkit.backends.base.deployer import ReleaseName
-from meshkit.backends.base.kube import Ref
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import ignore
+from meshkit.base.files import formats
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.deployer import ReleaseName
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import object_drift, records
 from meshkit.deploy.records import Record
 from meshkit.deploy.run import ReleaseLease
 from meshkit.deploy.site import Site
-from meshkit.errors import MeshkitError
-from meshkit.events import ignore
-from meshkit.files import formats
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
 
 DEPLOY, ROLLBACK = "deploy -f app.yaml --yes", "deploy rollback backend --yes"
 BROKEN_IN_EKS = {"valuesByCluster": {"eks": {"image": {"tag": "missing"}}}}

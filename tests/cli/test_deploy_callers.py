@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from fakes.releases import NAMES, FakeReleases, FakeTraffic
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import ForbiddenError
-from meshkit.expose.pod.names import PROXY, RULES
-from meshkit.release_traffic import caller_limits
+from meshkit.base.errors import ForbiddenError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.rollouts import caller_limits
 
 OPEN = {"service": "backend"}
 CLOSED = OPEN | {"allowNamespaces": []}

@@ -9,11 +9,11 @@ import pytest
 from fakes.releases import FakeReleases, edit
 from fakes.workloads import Rollout
 from meshkit import Fleet
-from meshkit.backends.base.deployer import Installation, ReleaseName
-from meshkit.backends.base.kube import Ref
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.deploy import records
 from meshkit.deploy.revisions import Revisions
-from meshkit.errors import MeshkitError
 
 AKS = ReleaseName("aks", "shop", "backend")
 ROLLBACK = "deploy rollback backend --yes"

@@ -9,8 +9,8 @@ import pytest
 from fakes.deployer import create_objects
 from fakes.releases import FakeReleases
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.clusters.backends.base.kube import Ref
 
 DEPLOY = "deploy backend --name backend -n shop --context aks --yes"
 CANARY = "c4nary-Value"

@@ -10,8 +10,8 @@ from contracts.release_data import NAME, ReleaseData
 from fakes.faults import Killer
 from fakes.releases import FakeReleases, edit
 from fakes.workloads import Rollout
-from meshkit.backends.base.deployer import Installation, ReleaseName
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.deployer import Installation, ReleaseName
 
 
 class Driver:

@@ -7,11 +7,11 @@ import pytest
 
 from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, FakeTraffic, list_kills
-from meshkit.backends.base.kube import Ref
-from meshkit.expose import meter
-from meshkit.expose.planning.objects import is_own
-from meshkit.expose.pod.names import NO_PODS, REFUSED, RULES
-from meshkit.release_traffic.valves import Valves
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.services.expose import meter
+from meshkit.services.expose.planning.objects import is_own
+from meshkit.services.expose.pod.names import NO_PODS, REFUSED, RULES
+from meshkit.services.rollouts.valves import Valves
 
 EXPOSE, DEPLOY, ROLLBACK = [{"service": "backend"}], "deploy -f app.yaml --yes", "deploy rollback backend --yes"
 QUICK = {"steps": [50], "gate": {"duration": "0s", "minRequests": 5, "timeout": "5s"}}

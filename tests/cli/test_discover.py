@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import yaml
 
+from base.platforms import nodes
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.fleet import clients
-from platforms import nodes
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Ref
 
 Meshkit = Callable[..., Any]
 
@@ -28,7 +28,7 @@ def kubeconfig(tmp_path: Path, world: FakeFederation) -> None:
 @pytest.fixture(autouse=True)
 def present(monkeypatch: pytest.MonkeyPatch, world: FakeFederation) -> None:
     """Replace the system clock with the fake clusters' clock."""
-    monkeypatch.setattr("meshkit.backends.clock.SystemClock.now", lambda _: world.clock.now())
+    monkeypatch.setattr("meshkit.clusters.backends.clock.SystemClock.now", lambda _: world.clock.now())
 
 
 def write(tmp_path: Path, *contexts: str) -> None:

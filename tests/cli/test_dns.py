@@ -10,7 +10,7 @@ import pytest
 
 from fakes import dns
 from fakes.federation import FakeFederation
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 

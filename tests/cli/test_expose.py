@@ -9,10 +9,10 @@ import yaml
 
 from fakes.faults import Killed, Killer
 from fakes.proxies import FakeProxies
-from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod.names import NO_PODS, PROXY, RULES
-from meshkit.federation import runner
-from meshkit.kubernetes import secret_text
+from meshkit.base.kubernetes import secret_text
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.services.expose.pod.names import NO_PODS, PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 

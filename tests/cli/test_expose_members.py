@@ -14,11 +14,11 @@ from fakes.faults import Killed, Killer
 from fakes.members import create_stateful_set
 from fakes.workloads import Rollout
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.expose import permissions
-from meshkit.expose.pod.names import PROXY, RULES
-from meshkit.federation import runner
-from meshkit.trace.exposed.collect import gather, namespaces
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
+from meshkit.mesh.federation import runner
+from meshkit.services.expose import permissions
+from meshkit.services.expose.pod.names import PROXY, RULES
 from released import COMMITS, extract
 
 EXPOSE = "expose eks/shop/db --to aks/shop"

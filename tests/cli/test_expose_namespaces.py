@@ -7,13 +7,13 @@ import pytest
 
 from fakes.proxies import FakeProxies
 from fakes.workloads import Rollout
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import ForbiddenError, UnreachableError
-from meshkit.expose.pod.names import PROXY, RULES
-from meshkit.federation import runner
-from meshkit.federation.backup import archive
-from meshkit.fleet import clients
-from meshkit.kubernetes import secret_text
+from meshkit.base.errors import ForbiddenError, UnreachableError
+from meshkit.base.kubernetes import secret_text
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.backup import archive
+from meshkit.services.expose.pod.names import PROXY, RULES
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"
 EXPOSE_OLD = "expose eks/old/api --to aks"

@@ -7,12 +7,12 @@ import pytest
 import yaml
 
 from fakes.proxies import FakeProxies
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import ForbiddenError
-from meshkit.expose.pod.names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
-from meshkit.federation import runner
-from meshkit.federation.state.state_files import FederationIdentity
-from meshkit.files import formats
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.files import formats
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.state.state_files import FederationIdentity
+from meshkit.services.expose.pod.names import MEMORY_VARIABLE, MESH_PORT, PROXY, RULES
 from released import COMMITS, extract
 
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"

@@ -8,8 +8,8 @@ import yaml
 
 from fakes.federation import officially
 from fakes.proxies import FakeProxies
-from meshkit.expose import permissions
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
+from meshkit.services.expose import permissions
 
 EXAMPLE = Path(__file__).parents[2] / "docs/operations/examples/exposer.yaml"
 EXPOSE = "expose eks/shop/backend aks/shop/backend --to aks/web"

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.federation import runner
-from meshkit.federation.probe_targets import latency
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.probe_targets import latency
 
 Meshkit = Callable[..., Any]
 

@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
+from base.platforms import nodes
 from fakes.federation import FakeFederation, described
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import runner
-from meshkit.federation.desired import merge
-from meshkit.model.federation import Federation
-from platforms import nodes
+from meshkit.base.model.federation import Federation
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.desired import merge
 
 Meshkit = Callable[..., Any]
 KUBECONFIG = """\

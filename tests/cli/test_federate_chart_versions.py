@@ -11,8 +11,8 @@ import pytest
 from fakes.federation import OFFICIAL
 from meshkit import __version__
 from meshkit.deploy.helm_releases import get_charts_directory
-from meshkit.federation.charts.light import source as light_source
-from meshkit.federation.install import charts
+from meshkit.mesh.federation.charts.light import source as light_source
+from meshkit.mesh.federation.install import charts
 
 OTHER_VERSIONS = pytest.mark.parametrize("other", ["0.1.0", "99.0.0"], ids=["earlier", "later"])
 

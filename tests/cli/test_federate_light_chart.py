@@ -16,14 +16,14 @@ from typing import Any
 
 import pytest
 
+from base.platforms import nodes
 from fakes.backends import replace_backends
 from fakes.federation import OFFICIAL, FakeFederation, described
 from fakes.network import DROPPED, REACHED
 from meshkit import Fleet, MeshkitError
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import manifests
-from meshkit.federation.charts.official import chart_versions
-from platforms import nodes
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import manifests
+from meshkit.mesh.federation.charts.official import chart_versions
 
 Meshkit = Callable[..., Any]
 QUESTION = "continue with the light chart? [y/N]"

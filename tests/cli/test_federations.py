@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 
 
 def test_destroy_keeps_state_of_other_federation_with_same_name(

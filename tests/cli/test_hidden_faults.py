@@ -10,11 +10,11 @@ import pytest
 from cli import test_trace_exposures
 from cli.test_verdict import FLOW, KEY, SERVICE, read_page, read_verdicts
 from fakes.exports import HTTP, FakeExports
-from meshkit.backends.base.kube import Ref
-from meshkit.expose import proxy_status
-from meshkit.expose.pod.names import MEMORY, REFUSED
-from meshkit.federation import runner
-from meshkit.trace.exposed.collect import namespaces
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.mesh.federation import runner
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod.names import MEMORY, REFUSED
 
 shop = test_trace_exposures.shop
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 
 CONTEXTS = ("--context", "aks", "--context", "eks")
 

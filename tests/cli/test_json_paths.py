@@ -16,9 +16,9 @@ import pytest
 from compatibility import surface
 from fakes import dns, evidence, installations
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.trace.mesh.collect import gather
-from meshkit.trace.mesh.evidence import Rule
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.mesh.collect import gather
+from meshkit.diagnosis.trace.mesh.evidence import Rule
 
 Meshkit = Callable[..., Any]
 LIST = Path(surface.__file__).with_name("json_paths.txt")
@@ -54,7 +54,7 @@ def check_paths(meshkit: Meshkit, command: str) -> None:
         lists[command] = lists.get(command, set()) | found
         surface.write_list(LIST, lists)
     assert found
-    assert lists[command] - found == set(), "keep these fields, for example in meshkit/compatibility"
+    assert lists[command] - found == set(), "keep these fields, for example in meshkit/base/compatibility"
     assert found - lists[command] == set(), f"MESHKIT_UPDATE_GOLDEN=1 adds these fields to {LIST.name}"
 
 
@@ -63,7 +63,7 @@ def test_fields_keep_their_paths(
     meshkit: Meshkit, world: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, command: str
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("meshkit.backends.clock.SystemClock.now", lambda _: world.clock.now())
+    monkeypatch.setattr("meshkit.clusters.backends.clock.SystemClock.now", lambda _: world.clock.now())
     assert meshkit("federate", "aks", "eks", "--chart", "light").code == 0
     dns.install(world)
     Path("kubeconfig").write_text("contexts: [{name: aks}, {name: eks}, {name: gone}]")

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Note, Observer
 from meshkit.cli import lab as command
 from meshkit.cli import lab_views
-from meshkit.errors import UsageError
-from meshkit.events import Note, Observer
 from meshkit.lab import downloads, lab, toolchain, wan
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.topology import Cluster

@@ -8,12 +8,12 @@ import pytest
 
 from fakes.consul import FakeConsul
 from fakes.installations import CHART, Made, install, values
-from meshkit.backends.base.kube import Ref
-from meshkit.consul.names import PROBE
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.federation import runner
-from meshkit.federation.charts.official import pod_webhook
-from meshkit.federation.steps import settings
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.consul.names import PROBE
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.charts.official import pod_webhook
+from meshkit.mesh.federation.steps import settings
 
 
 def get_notes(result):

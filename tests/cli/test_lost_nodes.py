@@ -7,10 +7,10 @@ import pytest
 from fakes.federation import described
 from fakes.nodes import GRACE_S
 from fakes.proxies import FakeProxies
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import runner
-from meshkit.federation.install import workloads
-from meshkit.federation.node_loss import NodeLostError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.install import workloads
+from meshkit.mesh.federation.node_loss import NodeLostError
 
 LOST = "aks: node one in zone a doesn't respond"
 PERIODS = pytest.mark.parametrize("ago_s", [1.0, GRACE_S], ids=["before Kubernetes notices", "NotReady"])

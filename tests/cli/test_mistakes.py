@@ -10,10 +10,10 @@ import yaml
 
 from fakes.federation import OFFICIAL
 from meshkit import Fleet
+from meshkit.base.errors import UnreachableError
 from meshkit.cli.app import app
-from meshkit.errors import UnreachableError
-from meshkit.federation import runner
-from meshkit.federation.mesh_yaml import build
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.mesh_yaml import build
 
 URL = "https://shop.example/health"
 CORRECTIONS = {

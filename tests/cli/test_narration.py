@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from meshkit.base.events import Event, Finished, Note, Progress, Started, TaskFailed
 from meshkit.cli.narration import live, plain
-from meshkit.events import Event, Finished, Note, Progress, Started, TaskFailed
 
 BRACKETS = Note("a [red]word[/red] and [0] in brackets")
 

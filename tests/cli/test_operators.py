@@ -15,12 +15,12 @@ import pytest
 import typer
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import manifests
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet.lease import TIME
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.lease import TIME
+from meshkit.mesh.federation import manifests
+from meshkit.mesh.federation.state.state_directory import State
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 Meshkit = Callable[..., Any]
 Machine = Callable[[str], None]

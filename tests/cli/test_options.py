@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import typer
 
+from meshkit.base.config import passphrases
+from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.passphrase import ask_passphrase
-from meshkit.config import passphrases
-from meshkit.errors import UsageError
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ import pytest
 
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
-from meshkit.federation import runner
-from meshkit.federation.probe_targets import mesh_runs, mesh_schedules, targets
-from meshkit.federation.probe_targets.targets import MeshPlan
-from meshkit.probes import expect
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.probe_targets import mesh_runs, mesh_schedules, targets
+from meshkit.mesh.federation.probe_targets.targets import MeshPlan
 from meshkit.probes.control import results, runs, schedules
+from meshkit.probes.evaluation import expect
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.specs import probes

@@ -18,16 +18,16 @@ from hypothesis import strategies as st
 
 from meshkit.cli.probe import output
 from meshkit.cli.probe.options import Form
-from meshkit.probes import expect
-from meshkit.probes.agent.live_results import LiveResults
-from meshkit.probes.agent.run import Collector
-from meshkit.probes.agent.schedule import create_schedule
 from meshkit.probes.control.run_reports import create_report
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.pod.live_results import LiveResults
+from meshkit.probes.pod.run import Collector
+from meshkit.probes.pod.schedule import create_schedule
 from meshkit.probes.probe import Probe, Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
 
 NOW = time.time()
 DAY = 86400.0

@@ -9,7 +9,7 @@ import pytest
 
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet, MeshkitError
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.bandwidth.results import Evidence, Latency, Limit, Measurement
 

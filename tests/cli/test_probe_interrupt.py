@@ -12,8 +12,8 @@ import pytest
 
 from meshkit.api import plain_probes, probe_runs
 from meshkit.cli.probe.plain import AgentOptions
-from meshkit.federation import runner
-from meshkit.federation.probe_targets import targets
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.probe_targets import targets
 from meshkit.probes.control import runs
 from meshkit.probes.specs.request import parse_pace
 from probes import responders

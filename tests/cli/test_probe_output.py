@@ -14,14 +14,14 @@ import pytest
 import typer
 
 from meshkit.api import probe_runs
+from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli.probe import output
 from meshkit.cli.probe.options import Form
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.probes import expect
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
 from meshkit.report.probes import remarks
 
 

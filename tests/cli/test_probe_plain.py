@@ -11,7 +11,7 @@ import pytest
 from fakes.federation import FakeFederation
 from fakes.kubeconfig import write_kubeconfig
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]
 BOTH = "--context aks --context eks"

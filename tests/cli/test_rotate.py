@@ -12,9 +12,9 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
 from fakes.workloads import Rollout
-from meshkit.errors import MeshkitError
-from meshkit.federation import runner
-from meshkit.federation.state.state_directory import State
+from meshkit.base.errors import MeshkitError
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.state.state_directory import State
 
 Meshkit = Callable[..., Any]
 

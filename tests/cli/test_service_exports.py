@@ -6,14 +6,14 @@ import pytest
 import yaml
 
 from fakes.exports import HTTP, FakeExports
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError
-from meshkit.exports import definitions, removal
-from meshkit.exports.preflight import GKE_IMPORTS
-from meshkit.expose import isolation
-from meshkit.expose.pod.names import NO_PODS, PROXY, RULES
-from meshkit.federation import runner
-from meshkit.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.services.exports import definitions, removal
+from meshkit.services.exports.preflight import GKE_IMPORTS
+from meshkit.services.expose import isolation
+from meshkit.services.expose.pod.names import NO_PODS, PROXY, RULES
 
 
 @pytest.fixture

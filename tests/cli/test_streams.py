@@ -15,11 +15,11 @@ import pytest
 import typer
 from rich.console import Console
 
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Note
+from meshkit.base.redaction import messages
 from meshkit.cli import console, narration
-from meshkit.errors import MeshkitError
-from meshkit.events import Note
-from meshkit.federation.state import state_directory
-from meshkit.redaction import messages
+from meshkit.mesh.federation.state import state_directory
 from meshkit.report import formatting
 from meshkit.report.live import LiveView
 

@@ -12,8 +12,8 @@ import pytest
 
 from cli.test_canary import find_leaks, secrets_of
 from fakes.federation import FakeFederation
-from meshkit.consul import envoy
-from meshkit.support import clusters, gather
+from meshkit.diagnosis.support import clusters, gather
+from meshkit.mesh.consul import envoy
 
 Meshkit = Callable[..., Any]
 CANARY = "cafe0042-fade-4bad-8bad-0123456789ab"

@@ -10,23 +10,23 @@ from cli.test_support_bundle import read_archive
 from fakes import evidence
 from fakes.proxies import FakeProxies
 from meshkit.api import plain_traces
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import UnreachableError
-from meshkit.expose import proxy_status
-from meshkit.expose.planning.configs import get_identity
-from meshkit.expose.pod.names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
-from meshkit.expose.pod.task_errors import MISSING
-from meshkit.federation import runner
-from meshkit.health.exposures import CHECKS as EXPOSURE_CHECKS
-from meshkit.model.exposure import Place
-from meshkit.model.nodes import LostNode
-from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.exposed.causes.application import NO_KEYS, RESET
-from meshkit.trace.exposed.collect import gather, namespaces, ports
-from meshkit.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
-from meshkit.trace.mesh.collect import registered
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import Rule
+from meshkit.base.errors import UnreachableError
+from meshkit.base.model.exposure import Place
+from meshkit.base.model.nodes import LostNode
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
+from meshkit.diagnosis.trace.exposed.collect import gather, namespaces, ports
+from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
+from meshkit.diagnosis.trace.mesh.collect import registered
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import Rule
+from meshkit.mesh.federation import runner
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod.names import CACHE, NO_PODS, PROXY, REFUSAL, REFUSED, UNREACHABLE
+from meshkit.services.expose.pod.task_errors import MISSING
 
 PATH, POD = "aks/web eks/shop/api", "10.0.0.9:8080"
 CALLER, SERVER = get_identity(Place("aks", "web")), get_identity(Place("eks", "shop"))

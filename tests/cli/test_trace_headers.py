@@ -9,9 +9,9 @@ import pytest
 from fakes.evidence import healthy
 from meshkit.api import plain_traces
 from meshkit.api.trace_headers import read_headers
-from meshkit.redaction.messages import redact
-from meshkit.trace.headers import MAX_BYTES
-from meshkit.trace.mesh.diagnosis import diagnose
+from meshkit.base.redaction.messages import redact
+from meshkit.diagnosis.trace.headers import MAX_BYTES
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 
 TRACE = ("trace", "aks/shop/web", "http://backend")
 PRIVATE = "blueberries"

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from cli.test_trace_exposures import shop  # noqa: F401 - a fixture
-from meshkit.consul import gateway_refusals
-from meshkit.expose.pod.names import CLOSED, MEMORY, REFUSED
-from meshkit.trace.exposed.collect import gather
+from meshkit.diagnosis.trace.exposed.collect import gather
+from meshkit.mesh.consul import gateway_refusals
+from meshkit.services.expose.pod.names import CLOSED, MEMORY, REFUSED
 
 # ruff: noqa: F811 - the fixture
 

@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 
 from fakes.proxies import FakeProxies
-from meshkit.expose.pod import counters
-from meshkit.expose.pod.endings import Endings
-from meshkit.expose.pod.view import View
-from meshkit.federation import runner
+from meshkit.mesh.federation import runner
+from meshkit.services.expose.pod import counters
+from meshkit.services.expose.pod.endings import Endings
+from meshkit.services.expose.pod.view import View
 from meshkit.ui.traffic import TrafficReader
 
 RATES = {"upstream_rq_completed": 50, "upstream_rq_5xx": 5, "upstream_cx_rx_bytes_total": 1 << 20}

@@ -9,14 +9,14 @@ import yaml
 
 from fakes.cloud_programs import install_programs
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.consul.names import SERVER_SELECTOR
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.events import ignore
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.model.changes import Change
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.events import ignore
+from meshkit.base.model.changes import Change
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.federation.state.state_directory import State
 from meshkit.provision import cloud_provider, contexts, emptying
 from meshkit.provision.records import Access, Plan
 

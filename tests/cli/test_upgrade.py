@@ -14,7 +14,7 @@ import yaml
 
 from fakes.federation import FakeFederation, official_chart
 from meshkit.deploy.helm_releases import get_charts_directory
-from meshkit.federation.state.state_directory import State
+from meshkit.mesh.federation.state.state_directory import State
 
 Meshkit = Callable[..., Any]
 

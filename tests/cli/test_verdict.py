@@ -9,14 +9,14 @@ from cli.test_support_bundle import read_archive
 from cli.test_trace_exposures import CALLER, EXPOSE, POD, SERVER
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.checks.check import Check, Violation
-from meshkit.expose.pod.counters import COUNTERS
-from meshkit.expose.pod.names import NO_PODS, PROXY, REFUSED
-from meshkit.health import catalog
-from meshkit.probes.agent.recent import COLUMNS
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.health import catalog
+from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
+from meshkit.mesh.checks.check import Check, Violation
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
-from meshkit.trace.exposed.collect.gather import examine_exposures
+from meshkit.probes.pod.recent import COLUMNS
+from meshkit.services.expose.pod.counters import COUNTERS
+from meshkit.services.expose.pod.names import NO_PODS, PROXY, REFUSED
 from meshkit.ui import overview
 from meshkit.ui.watch import Intervals, Watcher
 from meshkit.ui.world import World

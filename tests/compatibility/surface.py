@@ -14,17 +14,17 @@ from typing import Any
 import typer
 
 import meshkit
-from meshkit import errors
+from meshkit.base import errors
+from meshkit.base.compatibility import command_line, documents, metrics
 from meshkit.cli.app import app
-from meshkit.compatibility import command_line, documents, metrics
 from meshkit.deploy import release, strategy
-from meshkit.federation.mesh_yaml import schema
-from meshkit.health.catalog import CHECKS
+from meshkit.diagnosis.health.catalog import CHECKS
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
+from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
+from meshkit.mesh.federation.mesh_yaml import schema
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.specs import probe_fields, probe_schema
-from meshkit.trace.exposed.causes import EXPOSURE_CAUSES
-from meshkit.trace.mesh.causes import MESH_CAUSES
-from meshkit.trace.plain.causes import PLAIN_CAUSES
 
 ROOT = Path(meshkit.__file__).parents[1]
 Names = Iterator[tuple[str, Iterable[str]]]
@@ -33,18 +33,18 @@ DOCUMENTS = {
     "backup inspect": "cli/backup.py",
     "capture": "report/capture.py report/capture.py:parts",
     "certificates": "cli/certificates.py",
-    "check": "model/federation_state.py:CheckResult",
+    "check": "base/model/federation_state.py:CheckResult",
     "check --deep": "report/doctor.py report/trace.py:finding_as_json",
     "deploy": "deploy/outcomes.py:Rollout deploy/outcomes.py:ClusterChange",
     "deploy history": "deploy/outcomes.py:HistoryEntry",
     "deploy status": "deploy/outcomes.py:ReleaseStatus",
     "discover": "report/inventory.py",
     "dns status": "cli/dns.py:keys",
-    "expose": "cli/expose.py expose/verification.py:Answer",
+    "expose": "cli/expose.py services/expose/verification.py:Answer",
     "expose list": "api/results.py:ExposedService",
     "expose proxies": "api/results.py:NamespaceProxies",
-    "failover list": "model/federation_state.py:ServiceFailover",
-    "federate": "report/plan.py model/changes.py:Change",
+    "failover list": "base/model/federation_state.py:ServiceFailover",
+    "federate": "report/plan.py base/model/changes.py:Change",
     "federate --adopt": "report/adopt.py",
     "intentions": "cli/intentions.py",
     "lab": "cli/lab_views.py",
@@ -53,14 +53,14 @@ DOCUMENTS = {
     "render": "cli/render.py",
     "rotate": "cli/rotate.py",
     "status": "report/status.py",
-    "trace": "report/trace.py trace/result.py:HopResult",
+    "trace": "report/trace.py diagnosis/trace/result.py:HopResult",
     "traffic": "report/traffic.py",
     "upgrade": "report/upgrade.py",
     "/api/overview": "ui/overview.py:as_json report/status.py:problem_as_json",
-    "/health": "probes/agent/pages.py:health",
-    "/recent": "probes/agent/pages.py:recent probes/agent/recent.py:COLUMNS",
-    "/results": "probes/agent/pages.py:_results probes/summary.py:as_json probes/probe.py:Series",
-    "/view": "probes/agent/pages.py:view probes/agent/pages.py:VIEW_FIELDS",
+    "/health": "probes/pod/pages.py:health",
+    "/recent": "probes/pod/pages.py:recent probes/pod/recent.py:COLUMNS",
+    "/results": "probes/pod/pages.py:_results probes/evaluation/summary.py:as_json probes/probe.py:Series",
+    "/view": "probes/pod/pages.py:view probes/pod/pages.py:VIEW_FIELDS",
 }
 """The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
 
@@ -205,11 +205,11 @@ def _get_words(nodes: Iterable[ast.AST | None]) -> Iterator[str]:
 
 def find_agent_names() -> Names:
     """Yield the agent's metrics, labels and routes."""
-    agent = "meshkit/probes/agent/*.py"
+    agent = "meshkit/probes/pod/*.py"
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
     yield "metrics", search("docs/reference/metrics.md", r"meshkit_(?:traffic|exposure|proxy|keeper|gateway)_[a-z_]+")
     yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
-    yield "routes agent", search("meshkit/probes/agent/pages.py", r'"(/[a-z]+)": ')
+    yield "routes agent", search("meshkit/probes/pod/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
 
 

@@ -25,7 +25,7 @@ def current() -> Groups:
 
 def test_no_name_disappears(current: Groups) -> None:
     assert subtract(surface.read_list(LIST), current) == {}, (
-        "keep these names working, for example in meshkit/compatibility"
+        "keep these names working, for example in meshkit/base/compatibility"
     )
 
 

@@ -6,10 +6,10 @@ import uuid
 
 import pytest
 
-from meshkit.backends.base.consul import Consul
-from meshkit.errors import MeshkitError, RejectedError
-from meshkit.pki import inspect
-from meshkit.pki.material import GossipKey
+from meshkit.base.errors import MeshkitError, RejectedError
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki.material import GossipKey
 
 
 def _unique() -> str:

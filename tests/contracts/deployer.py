@@ -3,8 +3,8 @@
 import threading
 from dataclasses import replace
 
-from meshkit.backends.base.deployer import Installation
-from meshkit.backends.base.kube import Ref
+from meshkit.clusters.backends.base.deployer import Installation
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.deploy import differences, post_renderer, rendered_objects, routed_services
 from meshkit.deploy.revisions import Revisions
 

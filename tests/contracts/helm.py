@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 import yaml
 
-from meshkit.backends.base.helm import Helm, InstalledChart
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.helm import Helm, InstalledChart
 
 NAME = "mesh-probe"
 Probe = tuple[Path, dict[str, Any]]

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from meshkit.backends import kube_lists
-from meshkit.backends.base.kube import Kube, Manifest, Permission, Ref
-from meshkit.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
+from meshkit.base.errors import ConflictError, ForbiddenError, MeshkitError, NotFoundError
+from meshkit.clusters.backends import kube_lists
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
 from meshkit.lab.waiting import wait_until
 
 

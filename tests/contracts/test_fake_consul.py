@@ -6,8 +6,8 @@ import pytest
 
 from contracts.consul import ConsulContract
 from fakes.federation import FakeFederation
-from meshkit.backends.base.consul import Consul
-from meshkit.federation import runner
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.mesh.federation import runner
 
 
 class TestFakeConsul(ConsulContract):

@@ -9,7 +9,7 @@ import pytest
 from contracts.helm import HelmContract, Probe
 from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster
-from meshkit.federation.install import charts
+from meshkit.mesh.federation.install import charts
 
 
 class TestFakeHelm(HelmContract):

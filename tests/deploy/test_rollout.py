@@ -3,9 +3,9 @@
 import pytest
 
 from fakes.fleet import create_session
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Progress
 from meshkit.deploy.rollout import get_groups, roll_out
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Progress
 
 
 def join(group):

@@ -11,9 +11,9 @@ from contextlib import contextmanager
 from time import monotonic
 from typing import Any
 
-from meshkit.errors import DeadlineError, MeshkitError
+from meshkit.base.errors import DeadlineError, MeshkitError
 
-ARGV = [sys.executable, "-m", "meshkit.probes.agent", "run"]
+ARGV = [sys.executable, "-m", "meshkit.probes.pod", "run"]
 
 
 class ProgramExecution:

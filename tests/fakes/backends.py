@@ -9,14 +9,14 @@ from dataclasses import replace
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Kube
-from meshkit.errors import UsageError
-from meshkit.events import Event, Observer
-from meshkit.federation import connections
-from meshkit.federation.context import Context
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet import clients
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Event, Observer
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.mesh.federation import connections
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.state.state_directory import State
 
 
 def replace_backends(monkeypatch: pytest.MonkeyPatch) -> FakeFederation:

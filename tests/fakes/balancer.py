@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from fakes.loopback import FileContent
-from meshkit.backends.base.kube import Manifest
-from meshkit.kubernetes import is_ready
+from meshkit.base.kubernetes import is_ready
+from meshkit.clusters.backends.base.kube import Manifest
 
 if TYPE_CHECKING:
     from fakes.kube import FakeCluster

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.capture.live.container import PROGRAM
-from meshkit.capture.packet import Packet
-from meshkit.capture.pod import wire
-from meshkit.errors import ForbiddenError, MeshkitError
-from meshkit.pods.program import LOADER
+from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.programs.program import LOADER
+from meshkit.diagnosis.capture.live.container import PROGRAM
+from meshkit.diagnosis.capture.packet import Packet
+from meshkit.diagnosis.capture.pod import wire
 
 MOMENT_S, MAX_S = 0.01, 60.0
 """``MOMENT_S`` is the interval between empty chunks, in seconds.

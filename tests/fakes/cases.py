@@ -1,4 +1,4 @@
-"""Define the test cases in tests/trace. Each case changes a healthy path and expects a diagnosis."""
+"""Define the test cases in tests/diagnosis/trace. Each case changes a healthy path and expects a diagnosis."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from dataclasses import dataclass
 
 from fakes.changes import Change
 from fakes.evidence import FAR, healthy
-from meshkit.consul.envoy_proxy import EnvoyCluster
-from meshkit.trace.evidence import Pod
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import ChainTarget, Measurement
+from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import ChainTarget, Measurement
+from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 
 @dataclass(frozen=True)

@@ -10,9 +10,9 @@ from fakes import evidence as seen
 from fakes.cases import HEAVY, NO_REPLY, Case
 from fakes.clock import START
 from fakes.evidence import FAR, REFUSED, TIMEOUT
+from meshkit.diagnosis.trace.mesh import measurement_keys
+from meshkit.diagnosis.trace.mesh.evidence import Measurement
 from meshkit.probes.reasons import MTU_BLACK_HOLE
-from meshkit.trace.mesh import measurement_keys
-from meshkit.trace.mesh.evidence import Measurement
 
 DAY_S = 86400.0
 UNSEARCHED = Measurement("timeout_mtu")

@@ -10,11 +10,11 @@ from fakes import evidence as seen
 from fakes.cases import NO_ENDPOINT, UNCONFIGURED, Case
 from fakes.changes import Change
 from fakes.evidence import FAR, NEAR
-from meshkit.consul import envoy_listeners
-from meshkit.consul.envoy_listeners import Listener, Route
-from meshkit.consul.envoy_proxy import EnvoyCluster
-from meshkit.trace.mesh.evidence import Evidence
-from meshkit.trace.mesh.token_check import DNS, REPLICATION, Right, TokenCheck
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Right, TokenCheck
+from meshkit.mesh.consul import envoy_listeners
+from meshkit.mesh.consul.envoy_listeners import Listener, Route
+from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 UPSTREAM, PUBLIC, APP = "http.upstream.backend.", "http.public_listener.", "cluster.local_app."
 READ_BACKEND = ((Right("aks", "service", "backend", "read"),),)

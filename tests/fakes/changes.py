@@ -7,10 +7,10 @@ from dataclasses import replace
 
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, FAR, NEAR, TIMEOUT, healthy
-from meshkit.errors import DeadlineError, MeshkitError
-from meshkit.trace.evidence import DataSource
-from meshkit.trace.mesh import measurement_keys
-from meshkit.trace.mesh.evidence import Chain, Evidence, Measurement, Rule, Upstream
+from meshkit.base.errors import DeadlineError, MeshkitError
+from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.mesh import measurement_keys
+from meshkit.diagnosis.trace.mesh.evidence import Chain, Evidence, Measurement, Rule, Upstream
 
 Change = Callable[[Evidence], Evidence]
 

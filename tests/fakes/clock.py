@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
-from meshkit.backends.clock import CancelledRunError
+from meshkit.clusters.backends.clock import CancelledRunError
 
 YIELD_S = 0.001
 """Real duration of each sleep, in seconds.

@@ -13,11 +13,11 @@ from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
 from fakes.wan import FakeWan, Store
 from fakes.workloads import SERVER_ADDRESS
-from meshkit.backends.base.consul import Keyring, Member
-from meshkit.backends.base.kube import Manifest
-from meshkit.consul import config_entries
-from meshkit.errors import MeshkitError, RejectedError, UnreachableError
-from meshkit.files.spool import Content
+from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
+from meshkit.base.files.spool import Content
+from meshkit.clusters.backends.base.consul import Keyring, Member
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.mesh.consul import config_entries
 
 GATEWAY_PORT = 443
 TRUST_DOMAIN = "11111111-2222-3333-4444-555555555555.consul"

@@ -12,9 +12,9 @@ from fakes.definitions import definition
 from fakes.kube import FakeCluster
 from fakes.reconcile import reconcile
 from fakes.wan import FakeWan
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import MeshkitError
-from meshkit.federation.charts.official import resources
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.federation.charts.official import resources
 
 INJECTOR = "consul-connect-injector"
 KINDS = tuple(resources.KINDS.values())

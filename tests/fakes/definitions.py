@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from typing import Any
 
 from fakes import objects
-from meshkit.backends.base.kube import Manifest
-from meshkit.backends.kube_paths import KINDS
-from meshkit.errors import MeshkitError, NotFoundError
+from meshkit.base.errors import MeshkitError, NotFoundError
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.kube_paths import KINDS
 
 DEFINITION = "CustomResourceDefinition"
 CLEANUP = "customresourcecleanup.apiextensions.k8s.io"

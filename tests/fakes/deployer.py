@@ -8,12 +8,12 @@ import tarfile
 
 from fakes.objects import without
 from fakes.workloads import Rollout
-from meshkit.config.helm_values import merge
+from meshkit.base.config.helm_values import merge
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import create_release_labels, get_value
 from meshkit.deploy import post_renderer, rendered_objects
 from meshkit.deploy.losses import is_kept
 from meshkit.deploy.revisions import Revisions
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import create_release_labels, get_value
 
 WITH_DATA = ("PersistentVolumeClaim", "Secret")
 

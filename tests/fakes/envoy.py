@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.consul import envoy
+from meshkit.mesh.consul import envoy
 
 Endpoint = tuple[str, int]
 TOKEN = "canary-token-of-envoy"

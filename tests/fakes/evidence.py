@@ -8,11 +8,10 @@ from datetime import timedelta
 from typing import Any
 
 from fakes.clock import START
-from meshkit.consul.envoy_proxy import EnvoyCluster, Proxy, ProxyCertificate
-from meshkit.trace.evidence import Pod
-from meshkit.trace.hops import ServicePath, ServiceRef
-from meshkit.trace.mesh import measurement_keys
-from meshkit.trace.mesh.evidence import (
+from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.mesh import measurement_keys
+from meshkit.diagnosis.trace.mesh.evidence import (
     Chain,
     ChainTarget,
     ConsulView,
@@ -25,6 +24,7 @@ from meshkit.trace.mesh.evidence import (
     TaggedRequest,
     Upstream,
 )
+from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy, ProxyCertificate
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))
 DOMAIN = "11111111-2222-3333-4444-555555555555.consul"

@@ -6,15 +6,15 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from fakes.proxies import FakeProxies
-from meshkit.backends.base.kube import Ref
-from meshkit.backends.kube_paths import KINDS
-from meshkit.exports.controller import documents
-from meshkit.exports.controller.inventory import WATCHES
-from meshkit.exports.controller.reconciler import Reconciler
-from meshkit.expose.planning.sites import POLICY_ENTRIES, Site
-from meshkit.expose.pod.names import PROXY
-from meshkit.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
-from meshkit.pods.inside.errors import StatusError
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.pod.errors import StatusError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.services.exports.pod import documents
+from meshkit.services.exports.pod.inventory import WATCHES
+from meshkit.services.exports.pod.reconciler import Reconciler
+from meshkit.services.expose.planning.sites import POLICY_ENTRIES, Site
+from meshkit.services.expose.pod.names import PROXY
 
 SITE = Site("aks", SHARED_NAMESPACE, "consul", "consul:8501", "gateway", 443, scrapers=(), options={POLICY_ENTRIES: 24})
 HTTP = {"name": "http", "port": 80, "appProtocol": "http"}

@@ -2,8 +2,8 @@
 
 from fakes.clock import START
 from fakes.restarted_pods import create_restarted
-from meshkit.model.exposure import ExposedPort, Exposure, Place, Source
-from meshkit.trace.exposed.evidence import Application, ExposedEvidence, ExposedPath, Proxies
+from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
+from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence, ExposedPath, Proxies
 
 CALLER = Place("aks", "web")
 SERVER = Place("eks", "shop")

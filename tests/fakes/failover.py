@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from fakes import evidence as seen
 from fakes.evidence import FAR, healthy
-from meshkit.consul.envoy_proxy import EnvoyCluster
-from meshkit.trace.mesh.evidence import Chain, ChainTarget, Evidence
+from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, Evidence
+from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 AKS = ChainTarget("backend", "", "aks", passing=1)
 EKS = ChainTarget("backend", "", "eks", failover=True, passing=1)

@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any, Literal
 
 from fakes.clock import FakeClock
-from meshkit.backends.base.access import is_read
-from meshkit.backends.base.consul import Consul
-from meshkit.backends.base.helm import Helm
-from meshkit.backends.base.kube import Kube
-from meshkit.errors import ForbiddenError, UnreachableError
+from meshkit.base.errors import ForbiddenError, UnreachableError
+from meshkit.clusters.backends.base.access import is_read
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.base.helm import Helm
+from meshkit.clusters.backends.base.kube import Kube
 
 FOLDER_READS = {"read", "locked"}
 KUBECTL_VERBS = {"apply": ("patch", "create"), "forward": ("create",), "exec": ("create",)}

@@ -22,14 +22,14 @@ from fakes.faults import Killer
 from fakes.kube import FakeCluster, LoadBalancers
 from fakes.network import FakeNetwork
 from fakes.wan import FakeWan
-from meshkit.events import Event
-from meshkit.federation import shared_state
-from meshkit.federation.context import Context
-from meshkit.federation.pod_rules import is_mesh_pod
-from meshkit.federation.state.state_directory import State
-from meshkit.fleet.lost_pods import NodeStates
-from meshkit.fleet.wrappers.composition import GuardedKubes, Guards
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.events import Event
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.lost_pods import NodeStates
+from meshkit.clusters.wrappers.composition import GuardedKubes, Guards
+from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.pod_rules import is_mesh_pod
+from meshkit.mesh.federation.state.state_directory import State
 
 NAMES = ("aks", "eks")
 TIMEOUT_S = 60.0

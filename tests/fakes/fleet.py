@@ -2,9 +2,9 @@
 
 from fakes.clock import FakeClock
 from fakes.kube import FakeCluster
-from meshkit.events import ignore
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.session import Session
+from meshkit.base.events import ignore
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.session import Session
 
 
 def create_session(names, observe=ignore, **settings):

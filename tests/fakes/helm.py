@@ -14,10 +14,10 @@ import yaml
 
 from fakes.definitions import DEFINITION
 from fakes.kube import FakeCluster, Rollout
-from meshkit.backends.base.helm import HelmRelease, InstalledChart
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import MeshkitError
-from meshkit.yaml import loader as yaml_loader
+from meshkit.base.errors import MeshkitError
+from meshkit.base.yaml import loader as yaml_loader
+from meshkit.clusters.backends.base.helm import HelmRelease, InstalledChart
+from meshkit.clusters.backends.base.kube import Manifest, Ref
 
 Condition = Callable[[str], str]
 CONSUL_IMAGE = "docker.io/hashicorp/consul"

@@ -13,14 +13,14 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from fakes.kube import FakeCluster
-from meshkit.backends.base.helm import Helm
-from meshkit.backends.base.kube import Ref
-from meshkit.config.helm_values import merge
-from meshkit.consul.values import Values
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
-from meshkit.pki.material import GossipKey, Token
-from meshkit.pki.profiles import Sans
+from meshkit.base.config.helm_values import merge
+from meshkit.clusters.backends.base.helm import Helm
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.consul.values import Values
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
+from meshkit.mesh.pki.material import GossipKey, Token
+from meshkit.mesh.pki.profiles import Sans
 
 CHART = Path(__file__).parents[1] / "standin" / "consul"
 NAMESPACE = "consul"

@@ -22,14 +22,14 @@ from fakes.loopback import FileContent, Loopback
 from fakes.nodes import Nodes
 from fakes.objects import copied
 from fakes.workloads import Rollout
-from meshkit.backends.base.kube import Execution, Manifest, Permission, Ref, Reply
-from meshkit.backends.kube_lists import METADATA_FIELDS, keep_fields
-from meshkit.backends.kube_paths import KINDS
-from meshkit.consul.names import CA
-from meshkit.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
-from meshkit.federation.gateway_pods import DRAINING_LABEL
-from meshkit.federation.server_reload import READ_CA
-from meshkit.kubernetes import secret_text
+from meshkit.base.errors import ConflictError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
+from meshkit.base.kubernetes import secret_text
+from meshkit.clusters.backends.base.kube import Execution, Manifest, Permission, Ref, Reply
+from meshkit.clusters.backends.kube_lists import METADATA_FIELDS, keep_fields
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.mesh.consul.names import CA
+from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
+from meshkit.mesh.federation.server_reload import READ_CA
 
 Key = tuple[str, str, str]
 Answer = Callable[[str, int, str], tuple[int, str] | None]

@@ -10,8 +10,8 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
-from meshkit.errors import DeadlineError, MeshkitError
-from meshkit.pods.program import LOADER
+from meshkit.base.errors import DeadlineError, MeshkitError
+from meshkit.clusters.programs.program import LOADER
 
 MEMFD_SUBSTITUTE = """\
 import os, tempfile

@@ -7,10 +7,10 @@ from datetime import datetime
 from email.utils import format_datetime
 
 from fakes.clock import START
-from meshkit.backends.base.kube import Reply
-from meshkit.consul import gateway_refusals
-from meshkit.consul.envoy import ADMIN_PORT
-from meshkit.errors import MeshkitError, UnreachableError
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.clusters.backends.base.kube import Reply
+from meshkit.mesh.consul import gateway_refusals
+from meshkit.mesh.consul.envoy import ADMIN_PORT
 
 Pages = dict[str, str]
 

@@ -7,9 +7,9 @@ from functools import cache
 
 from fakes.clock import START
 from fakes.objects import copied
-from meshkit.backends.base.kube import Manifest
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 
 class FakeMeshCa:

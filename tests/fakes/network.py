@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from fakes.kube import FakeCluster
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import MeshkitError
-from meshkit.federation.charts.official.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.federation.charts.official.network_objects import CLIENT, CONTAINER, LISTENER, WEBHOOK, WEBHOOK_KIND
 
 REACHED, DROPPED = "http: server gave HTTP response to HTTPS client", "context deadline exceeded"
 REFUSED = "dial tcp 10.43.0.7:443: connect: connection refused"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import UnreachableError
+from meshkit.base.errors import UnreachableError
+from meshkit.clusters.backends.base.kube import Manifest, Ref
 
 if TYPE_CHECKING:
     from fakes.clock import FakeClock

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.federation.context import Context
-from meshkit.federation.removal import deleted_data
-from meshkit.model.deletions import Approvals, Deletion
-from meshkit.model.federation import Datacenter
+from meshkit.base.model.deletions import Approvals, Deletion
+from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.removal import deleted_data
 from meshkit.probes.control import schedules
 
 

@@ -3,9 +3,9 @@
 import json
 from functools import partial
 
-from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod.names import CONFIG_KEY, DRAINED, PROXY, READY, RULES, UNREACHABLE
-from meshkit.expose.pod.status import DestinationStatus
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.services.expose.pod.names import CONFIG_KEY, DRAINED, PROXY, READY, RULES, UNREACHABLE
+from meshkit.services.expose.pod.status import DestinationStatus
 
 
 class FakeProxies:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from fakes.wan import Store
-from meshkit.backends.base.kube import Manifest
-from meshkit.federation.charts.official import resources
-from meshkit.kubernetes import get_condition
+from meshkit.base.kubernetes import get_condition
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.mesh.federation.charts.official import resources
 
 
 @dataclass(frozen=True)

@@ -13,12 +13,12 @@ from hypothesis import settings
 from fakes.deployer import FakeDeployer, create_chart
 from fakes.faults import Killed
 from fakes.proxies import FakeProxies
-from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod import peers
-from meshkit.expose.pod.counters import COUNTERS
-from meshkit.expose.pod.names import DRAINED, NO_PODS, READY, RULES
-from meshkit.federation import runner
-from meshkit.fleet import clients
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
+from meshkit.services.expose.pod import peers
+from meshkit.services.expose.pod.counters import COUNTERS
+from meshkit.services.expose.pod.names import DRAINED, NO_PODS, READY, RULES
 
 TAGS = {
     "aks": {"env": "prod", "cloud": "aks"},

@@ -11,15 +11,15 @@ from fakes import envoy
 from fakes.consul import TRUST_DOMAIN
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
-from meshkit.backends.base.kube import Manifest, Reply
-from meshkit.consul import config_entries
-from meshkit.consul.config_entries import Intention
-from meshkit.consul.names import GATEWAY_SELECTOR
-from meshkit.federation import runner
-from meshkit.trace.hops import ServicePath, ServiceRef
-from meshkit.trace.mesh import measurement_keys
-from meshkit.trace.mesh.collect.gather import Trace
-from meshkit.trace.mesh.evidence import Evidence
+from meshkit.clusters.backends.base.kube import Manifest, Reply
+from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.mesh import measurement_keys
+from meshkit.diagnosis.trace.mesh.collect.gather import Trace
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.mesh.consul import config_entries
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.consul.names import GATEWAY_SELECTOR
+from meshkit.mesh.federation import runner
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))
 FAR, NEAR = f"backend.default.aks.internal.{TRUST_DOMAIN}", f"aks.internal.{TRUST_DOMAIN}"

@@ -23,10 +23,10 @@ from fakes.helm import FakeHelm
 from fakes.kube import FakeCluster
 from fakes.mesh_ca import FakeMeshCa
 from fakes.objects import copied
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.consul import images
-from meshkit.consul.config_entries import find_matching_intention, intentions
-from meshkit.pki import inspect
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.consul import images
+from meshkit.mesh.consul.config_entries import find_matching_intention, intentions
+from meshkit.mesh.pki import inspect
 from meshkit.probes.control.agent_names import AGENT_PORT
 
 _INDEX = itertools.count(10)

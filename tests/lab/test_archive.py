@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab import archive, images
 
 CONTAINERD, REFERENCE = archive.NAMES

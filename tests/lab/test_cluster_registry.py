@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab import cluster_registry
 from meshkit.lab.topology import MAX_CLUSTERS, Cluster
 

@@ -14,8 +14,8 @@ import pytest
 
 from lab import release_site as site_of
 from lab.release_site import GOOD, HOST, PATH, Answer, Site, serving, tool
-from meshkit.errors import UsageError
-from meshkit.events import Event, Progress
+from meshkit.base.errors import UsageError
+from meshkit.base.events import Event, Progress
 from meshkit.lab import downloads
 from meshkit.lab.downloads import ToolRelease
 from probes.responders import closed_port

@@ -11,7 +11,7 @@ import pytest
 from scapy.layers.inet import ICMP, IP, UDP
 from scapy.packet import Raw
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab.topology import Cluster
 from meshkit.lab.wan import Link, LinkChange, control, devices, forwarder
 

@@ -15,9 +15,9 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.yaml import kubeconfig as kubeconfig_yaml
 from meshkit.lab import kubeconfig
-from meshkit.yaml import kubeconfig as kubeconfig_yaml
 
 Document = dict[str, Any]
 

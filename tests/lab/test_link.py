@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab.wan import Link, LinkChange, parse_delay, parse_loss, parse_mtu
 
 

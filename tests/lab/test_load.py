@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.lab import cluster, cluster_registry, containerd, lab, locks, preflight
 from meshkit.lab.topology import Cluster
 

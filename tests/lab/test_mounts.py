@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from linux_only import needs_linux
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import mounts
 
 pytestmark = needs_linux("mounts")

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from linux_only import needs_linux
-from meshkit.errors import MeshkitError
-from meshkit.events import Event, Finished
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Event, Finished
 from meshkit.lab import packages
 
 pytestmark = needs_linux("Debian's packages")

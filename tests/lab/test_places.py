@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab import cluster_registry, lab, places, wan
 from meshkit.lab.topology import Cluster
 

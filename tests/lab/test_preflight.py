@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from linux_only import needs_linux
-from meshkit.errors import CombinedError, MeshkitError
+from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.lab import packages, preflight
 
 pytestmark = needs_linux("the lab")

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import meshkit
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Observer, Progress
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Observer, Progress
 from meshkit.lab import program
 
 

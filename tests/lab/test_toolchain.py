@@ -14,8 +14,8 @@ import pytest
 
 from lab.release_site import GOOD, HOST, Site
 from linux_only import needs_linux
-from meshkit.errors import MeshkitError
-from meshkit.events import Event, Note
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Event, Note
 from meshkit.lab import downloads, preflight, toolchain
 from meshkit.lab.command import run
 

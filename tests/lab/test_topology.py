@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab import network
 from meshkit.lab.topology import HOST_ADDRESS, MAX_CLUSTERS, Cluster, cache_folder, check_name, lab_folder
 from meshkit.lab.wan.packet import ROUTER

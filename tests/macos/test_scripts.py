@@ -95,7 +95,7 @@ def test_setup_of_tools_needs_no_lab(checkout: Path, option: str, tools: str) ->
 
 @pytest.mark.parametrize("name", ["libraries.zip", "deflate.py"])
 def test_setup_builds_again_if_libraries_of_pods_may_be_outdated(checkout: Path, name: str) -> None:
-    changed = checkout / "meshkit/pods" / name
+    changed = checkout / "meshkit/clusters/programs" / name
     changed.parent.mkdir(parents=True)
     changed.touch()
     run_script(checkout, "setup", "--python")

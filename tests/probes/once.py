@@ -8,8 +8,8 @@ from typing import Any
 
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, Series, create_target, parse_probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 SERIES = Series("local", "there", "service", "test")
 CLOCK = "kernel" if sys.platform == "linux" else "user"

@@ -11,14 +11,15 @@ from typing import Any, ClassVar
 
 import pytest
 
-from meshkit.probes import engine, handshake_budget
+from meshkit.probes import engine
 from meshkit.probes.control.runs import RunLength
 from meshkit.probes.engine import LATE_LIMIT_S, STARTS_PER_TURN, Engine, get_offset_s
-from meshkit.probes.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.probe import Probe, create_target
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
-from meshkit.probes.servers import Servers
+from meshkit.probes.transport import handshake_budget
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.servers import Servers
 from probes.once import SERIES
 
 

@@ -17,8 +17,8 @@ from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import handshakes
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.once import SERIES, observe
 

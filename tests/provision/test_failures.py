@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.provision import failures
 from meshkit.provision.records import Record
 from meshkit.provision.spec import ClusterSpec

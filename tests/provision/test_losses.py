@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from fakes.backends import replace_backends
-from meshkit.backends.base.kube import Ref
-from meshkit.events import ignore
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
+from meshkit.base.events import ignore
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.provision import emptying, losses
 from meshkit.provision.records import Record
 from meshkit.provision.spec import ClusterSpec

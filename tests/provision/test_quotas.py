@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from fakes.cloud_programs import AZURE_SKUS, AZURE_USAGE, GOOGLE_REGION, install_programs
-from meshkit.backends.clock import SystemClock
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Note
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Note
+from meshkit.clusters.backends.clock import SystemClock
 from meshkit.provision.inventory import Inventory
 from meshkit.provision.quotas import comparison
 from meshkit.provision.quotas import programs as runner

@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.backends.clock import CancelledRunError, SystemClock
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.events import ignore
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import ignore
+from meshkit.clusters.backends.clock import CancelledRunError, SystemClock
 from meshkit.lab.waiting import wait_until
 from meshkit.provision import tofu
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from meshkit.errors import UsageError
-from meshkit.federation.mesh_yaml import build
+from meshkit.base.errors import UsageError
+from meshkit.mesh.federation.mesh_yaml import build
 from meshkit.provision.configuration import choose_networks
 from meshkit.provision.records import Record
 from meshkit.provision.spec import Backend, ClusterSpec

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from capture.traffic import TRUST, Wire, tls
-from meshkit.capture.packet import Packet
-from meshkit.capture.session import CaptureSession, Losses, Result
+from diagnosis.capture.traffic import TRUST, Wire, tls
+from meshkit.diagnosis.capture.packet import Packet
+from meshkit.diagnosis.capture.session import CaptureSession, Losses, Result
 
 NAMES = {"10.0.0.1": "consul-mesh-gateway-0", "10.0.0.2": "gateway of eks"}
 HOSTILE = "evil\x1b[31m\nname.example"

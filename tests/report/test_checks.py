@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from xml.etree import ElementTree as ET
 
-from meshkit.model.federation_state import CheckResult
+from meshkit.base.model.federation_state import CheckResult
 from meshkit.report import checks
 
 RESULTS = (

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from meshkit.model.changes import Change, StepResult
-from meshkit.model.federation import Datacenter, Federation
+from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.report import plan
 
 FEDERATION = Federation("mesh", (Datacenter("aks", "a", primary=True), Datacenter("eks", "e", gateway_port=8443)))

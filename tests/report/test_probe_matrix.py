@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.summary import Summary
 from meshkit.report.probes.matrix import as_matrix
 from report.probe_reports import create_report
 

@@ -10,8 +10,7 @@ from datetime import timedelta
 import pytest
 
 from fakes.clock import START
-from meshkit.cli import console
-from meshkit.model.federation_state import (
+from meshkit.base.model.federation_state import (
     CertificateState,
     CheckResult,
     ConsulState,
@@ -22,6 +21,7 @@ from meshkit.model.federation_state import (
     Problem,
     ServerState,
 )
+from meshkit.cli import console
 from meshkit.report import status
 
 END = START + timedelta(days=300)

@@ -11,11 +11,11 @@ import pytest
 from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, healthy
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import Rule
+from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.report import trace
 from meshkit.report.html.trace import as_html
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import Rule
-from meshkit.trace.result import Diagnosis
 from report.html.structure import Structure
 
 Golden = Callable[[str, str], None]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from meshkit.expose.flows import TrafficReport
 from meshkit.report.traffic import as_json, as_table
+from meshkit.services.expose.flows import TrafficReport
 from ui.traffic_worlds import create_flow
 
 

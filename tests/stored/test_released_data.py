@@ -13,19 +13,19 @@ import pytest
 
 from fakes.federation import FakeFederation
 from linux_only import needs_linux
-from meshkit.backends.base.kube import Ref
-from meshkit.federation import markers, runner, shared_state
-from meshkit.federation.markers import Marker
-from meshkit.federation.probe_targets import mesh_schedules
-from meshkit.federation.state.state_directory import State, root
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.lab import cluster_registry
-from meshkit.probes.agent import config, schedule
-from meshkit.probes.agent.chunks import read_results
-from meshkit.probes.agent.history import History
+from meshkit.mesh.federation import markers, runner, shared_state
+from meshkit.mesh.federation.markers import Marker
+from meshkit.mesh.federation.probe_targets import mesh_schedules
+from meshkit.mesh.federation.state.state_directory import State, root
 from meshkit.probes.control import probe_agent, results, schedules
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod import config, schedule
+from meshkit.probes.pod.chunks import read_results
+from meshkit.probes.pod.history import History
 from meshkit.probes.probe import Series
 from meshkit.probes.specs import probes
-from meshkit.probes.summary import Summary
 from released import COMMITS, Release, extract
 
 pytestmark = needs_linux("the code of released commits")

@@ -11,9 +11,9 @@ from fakes.backends import replace_backends
 from fakes.exports import FakeExports
 from linux_only import needs_linux
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.consul.names import FUTURE_CERTS
-from meshkit.federation.state.state_directory import root
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.consul.names import FUTURE_CERTS
+from meshkit.mesh.federation.state.state_directory import root
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Records
 from released import COMMITS, extract

@@ -13,9 +13,9 @@ from fakes.members import create_stateful_set
 from fakes.proxies import FakeProxies
 from linux_only import needs_linux
 from meshkit import Fleet
-from meshkit.backends.base.kube import Ref
-from meshkit.expose.pod.names import CONFIG_KEY, PROXY
-from meshkit.federation.state.state_directory import root
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation.state.state_directory import root
+from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
 from released import COMMITS, extract
 
 pytestmark = needs_linux("the code of released commits")

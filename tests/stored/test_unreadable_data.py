@@ -14,23 +14,23 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError
-from meshkit.federation import runner, shared_state
-from meshkit.federation.desired import discover
-from meshkit.federation.probe_targets import mesh_schedules
-from meshkit.federation.state.state_directory import State
-from meshkit.files import formats
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.lab import cluster_registry
-from meshkit.probes.agent import config
-from meshkit.probes.agent.chunks import create_chunk, create_config_map
-from meshkit.probes.agent.job import append_results
-from meshkit.probes.agent.schedule import ScheduleSource
-from meshkit.probes.agent.store import LABELS, SEGMENT, Store
+from meshkit.mesh.federation import runner, shared_state
+from meshkit.mesh.federation.desired import discover
+from meshkit.mesh.federation.probe_targets import mesh_schedules
+from meshkit.mesh.federation.state.state_directory import State
 from meshkit.probes.control import schedules
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod import config
+from meshkit.probes.pod.chunks import create_chunk, create_config_map
+from meshkit.probes.pod.job import append_results
+from meshkit.probes.pod.schedule import ScheduleSource
+from meshkit.probes.pod.store import LABELS, SEGMENT, Store
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.probes.summary import Summary
 
 CANARY = "canary-7d1e"
 NEWER = {"metadata": {"annotations": {formats.ANNOTATION: "2"}}}
@@ -134,7 +134,7 @@ def test_agent_notices_emptied_config_map(monkeypatch: pytest.MonkeyPatch) -> No
     api = Api(segment(0, 0, b"text"))
     store = start(api)
     del api.items["mesh-probe-results-0"]["binaryData"]
-    monkeypatch.setattr("meshkit.probes.agent.store.RELOAD_S", 0.0)
+    monkeypatch.setattr("meshkit.probes.pod.store.RELOAD_S", 0.0)
     store.flush()
     assert store.unreadable == {}
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from meshkit.model.federation_state import GatewayState
+from meshkit.base.model.federation_state import GatewayState
 from meshkit.ui.overview import as_json, create_overview
 from meshkit.ui.views.matrix import matrix
 from meshkit.ui.views.overview import overview

@@ -9,13 +9,13 @@ import pytest
 
 from fakes.backends import replace_backends
 from meshkit.api.plain_clusters import Connected
-from meshkit.backends.base.kube import Manifest
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.events import ignore
+from meshkit.base.kubernetes import create_namespace
+from meshkit.clusters import clients
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import records
-from meshkit.errors import ForbiddenError
-from meshkit.events import ignore
-from meshkit.fleet import clients
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.kubernetes import create_namespace
 from meshkit.lab.waiting import wait_until
 from meshkit.ui import plain
 from meshkit.ui.overview import as_json, create_overview

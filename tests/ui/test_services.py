@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.consul.config_entries import Intention
+from meshkit.mesh.consul.config_entries import Intention
 from meshkit.ui.jobs import Job
 from meshkit.ui.overview import create_overview
 from meshkit.ui.views.services import _describe_callers, intention, service

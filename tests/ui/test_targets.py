@@ -1,12 +1,12 @@
 """Test how the page shows scheduled probes of addresses, in a cluster without a federation."""
 
-from meshkit.health.paths import AgentResults, Measurement
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.model.federation_state import DatacenterState
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.federation_state import DatacenterState
+from meshkit.diagnosis.health.paths import AgentResults, Measurement
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Records
 from meshkit.probes.outages.windows import estimate
 from meshkit.probes.probe import Series
-from meshkit.probes.summary import Summary
 from meshkit.ui.events import list_events
 from meshkit.ui.history import History
 from meshkit.ui.overview import create_overview

@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from meshkit.health.paths import AgentResults
+from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.ui.overview import create_overview
 from meshkit.ui.views.map_layout import Layout, assign_lanes
 from meshkit.ui.views.overview import verdict

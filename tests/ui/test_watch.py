@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.federation import runner
-from meshkit.probes.agent.recent import COLUMNS
+from meshkit.mesh.federation import runner
+from meshkit.probes.pod.recent import COLUMNS
 from meshkit.ui import overview, watch
 from meshkit.ui.overview import as_json, create_overview
 from meshkit.ui.pages import LivePages

@@ -11,20 +11,26 @@ from typing import Any
 
 from fakes.changes import denied
 from fakes.evidence import healthy
-from meshkit.consul.config_entries import DEFAULT_DENY, Intention
-from meshkit.consul.names import CA, SERVER_CERT, probe_service
-from meshkit.health.paths import AgentResults, evaluate_paths
-from meshkit.model.federation import Datacenter, Federation
-from meshkit.model.federation_state import CertificateState, ConsulState, DatacenterState, GatewayState, ServerState
-from meshkit.probes.agent.recent import COLUMNS
-from meshkit.probes.layers import LAYERS
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.federation_state import (
+    CertificateState,
+    ConsulState,
+    DatacenterState,
+    GatewayState,
+    ServerState,
+)
+from meshkit.diagnosis.health.paths import AgentResults, evaluate_paths
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.mesh.evidence import Instance, Upstream
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
+from meshkit.mesh.consul.names import CA, SERVER_CERT, probe_service
+from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Records
+from meshkit.probes.pod.recent import COLUMNS
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.summary import Summary
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.mesh.evidence import Instance, Upstream
-from meshkit.trace.result import Diagnosis
 from meshkit.ui.actions import Actions
 from meshkit.ui.events import Event
 from meshkit.ui.history import History

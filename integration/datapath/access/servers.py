@@ -13,11 +13,11 @@ from pathlib import Path
 
 from datapath.mesh import reserve_port
 
+from meshkit.base.pod.errors import StatusError
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
-from meshkit.pods.inside.errors import StatusError
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 TOKEN = str(uuid.uuid4())
 WAIT_S = 180

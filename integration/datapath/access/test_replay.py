@@ -8,13 +8,13 @@ import pytest
 from datapath.access.servers import TOKEN, WAIT_S, wait_for
 from datapath.mesh import CALLER, Mesh
 
-from meshkit.backends.consul import ConsulClient
-from meshkit.errors import UnreachableError
-from meshkit.expose.planning.configs import get_identity
-from meshkit.expose.pod import consul_values
-from meshkit.expose.pod.agent import Agent
-from meshkit.expose.pod.consul_reader import ConsulReader
-from meshkit.probes.agent import config, mesh_certificate
+from meshkit.base.errors import UnreachableError
+from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.probes.pod import config, mesh_certificate
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod import consul_values
+from meshkit.services.expose.pod.agent import Agent
+from meshkit.services.expose.pod.consul_reader import ConsulReader
 
 pytestmark = pytest.mark.lab  # for its Consul
 

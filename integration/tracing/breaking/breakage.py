@@ -9,7 +9,7 @@ from typing import Any
 
 from tracing.world import World
 
-from meshkit.consul.capabilities import Capability
+from meshkit.mesh.consul.capabilities import Capability
 
 Break = Callable[[World], AbstractContextManager[None]]
 

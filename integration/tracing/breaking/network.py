@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from clusters import DELAY_S
+from lab_clusters import DELAY_S
 from tracing.breaking.breakage import breakage
 from tracing.workload import SIDECAR_PORT
 from tracing.world import World

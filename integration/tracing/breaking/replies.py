@@ -10,8 +10,8 @@ from typing import Any
 from tracing.breaking.breakage import breakage
 from tracing.world import World
 
-from meshkit.consul.capabilities import ENVOY_EXTENSIONS
-from meshkit.consul.names import service_sni
+from meshkit.mesh.consul.capabilities import ENVOY_EXTENSIONS
+from meshkit.mesh.consul.names import service_sni
 
 TYPE = "type.googleapis.com/envoy.extensions.filters"
 ALWAYS = {"default_value": {"numerator": 100}, "runtime_key": "always"}

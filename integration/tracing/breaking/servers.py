@@ -12,9 +12,9 @@ from tracing.breaking.access import delete_token
 from tracing.breaking.breakage import breakage
 from tracing.world import World, frozen
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.pki import profiles
-from meshkit.pki.authority import Authority
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.mesh.pki import profiles
+from meshkit.mesh.pki.authority import Authority
 
 
 @breakage("gossip_key_differs", "control plane", "degraded")

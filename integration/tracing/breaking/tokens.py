@@ -12,7 +12,7 @@ from tracing.breaking.breakage import breakage
 from tracing.workload import Workload
 from tracing.world import World
 
-from meshkit.consul import acl
+from meshkit.mesh.consul import acl
 
 POLICY = "trace-policy"
 READ_NODES = 'node_prefix "" { policy = "read" }'

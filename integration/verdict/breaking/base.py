@@ -9,8 +9,8 @@ from expose.apps import CALLING, SERVING
 from federation.mesh import wait_for
 from verdict.shop import SERVICES
 
-from meshkit.expose.planning.configs import get_identity
-from meshkit.model.exposure import Place
+from meshkit.base.model.exposure import Place
+from meshkit.services.expose.planning.configs import get_identity
 
 PROXY = "meshkit-proxy"
 DEPLOYMENT = f"deployment/{PROXY}"

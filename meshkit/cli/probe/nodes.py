@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.options import Form, ReportOptions
 from meshkit.cli.probe.plain import AgentOptions
-from meshkit.errors import UnreachableError
 
 if TYPE_CHECKING:
     from meshkit.api.node_probes import NodeRun

@@ -9,8 +9,8 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import completion
-from meshkit.errors import UsageError
 
 Form = Literal["table", "json", "junit", "html", "csv"]
 Rate = Annotated[float | None, typer.Option(metavar="N", help="Probes of each kind per second, instead of --interval.")]

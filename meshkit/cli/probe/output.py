@@ -11,10 +11,10 @@ from pathlib import Path
 
 import typer
 
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.cli import console
 from meshkit.cli.probe.options import Form
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report import formatting
 

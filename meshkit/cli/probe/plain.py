@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.options import Yes
-from meshkit.errors import UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from contextlib import AbstractContextManager
 
     from meshkit.api.plain_probes import PlainRun
-    from meshkit.federation.caller import Caller
+    from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.plain.settings import AgentSettings
     from meshkit.probes.specs.request import Pace, ProbeRequest
 

@@ -6,11 +6,11 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe import nodes
 from meshkit.cli.probe.options import Details, ReportOptions
-from meshkit.errors import UsageError
 
 SINCE = "24h"
 
@@ -53,7 +53,7 @@ def results(
     """
     from meshkit.api import node_probes, plain_schedules, probe_runs
     from meshkit.cli.probe import output
-    from meshkit.probes.slo import parse_objective
+    from meshkit.probes.evaluation.slo import parse_objective
 
     output.check_file(report.file)
     percent = parse_objective(slo)

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.process import hints
 from meshkit.cli import console, terminal
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command import App
 from meshkit.cli.options import Output, Yes
 from meshkit.cli.probe import nodes
 from meshkit.cli.probe.plain import AgentOptions, refuse_in_federation
-from meshkit.compatibility.documents import add_old_fields
-from meshkit.runtime import hints
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice

@@ -12,9 +12,9 @@ import typer
 
 from meshkit.cli import console, streams
 from meshkit.probes import risks
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.summary import Summary
 
 MAX_AGE_S = 900.0
 """Maximum age of the results to show, in seconds. Older results are deleted to save memory."""

@@ -13,8 +13,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from meshkit.errors import MeshkitError
-from meshkit.kubernetes import Manifest
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import Manifest
 from meshkit.lab import cluster_registry, configs, isolation, node, watch
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.traffic import api_path, firewall, nftables, node_targets, pods, policies, routed_pods, settings

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from meshkit.kubernetes import Manifest, load_balancer_address
+from meshkit.base.kubernetes import Manifest, load_balancer_address
 from meshkit.lab.traffic.nftables import Chains, format_set
 
 SERVICE_LABEL = "kubernetes.io/service-name"

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 
-from meshkit.kubernetes import Manifest
+from meshkit.base.kubernetes import Manifest
 from meshkit.lab.topology import Node
 from meshkit.lab.traffic.load_balancer import create_listener, create_rules, has_load_balancer
 from meshkit.lab.traffic.nftables import Chains

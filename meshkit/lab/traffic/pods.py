@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from meshkit.kubernetes import Manifest
+from meshkit.base.kubernetes import Manifest
 
 
 @dataclass(frozen=True)

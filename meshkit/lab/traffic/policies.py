@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network, collapse_addresses
 
-from meshkit.kubernetes import Manifest
+from meshkit.base.kubernetes import Manifest
 from meshkit.lab import api
 from meshkit.lab.topology import Node
 from meshkit.lab.traffic.nftables import Chains, format_set

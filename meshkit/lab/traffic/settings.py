@@ -7,7 +7,7 @@ import re
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab.topology import Cluster
 
 MAX_PORT = 65_535

@@ -11,7 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import mounts
 from meshkit.lab.command import kill_all, spawn
 from meshkit.lab.places import EVERYTHING, Place

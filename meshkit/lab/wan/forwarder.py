@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.lab import places
 from meshkit.lab.topology import Cluster, Node
 from meshkit.lab.wan import devices, node_links

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass, replace
 from typing import Any
 
-from meshkit.errors import UsageError
-from meshkit.model import rates
+from meshkit.base.errors import UsageError
+from meshkit.base.model import rates
 
 # Smallest and largest MTU of a link in bytes. All hosts must accept 576 bytes (RFC 791).
 MTU_MINIMUM = 576

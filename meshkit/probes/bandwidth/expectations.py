@@ -13,11 +13,11 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.config import duration
-from meshkit.errors import UsageError
-from meshkit.model.rates import format_rate, parse_rate
+from meshkit.base.config import duration
+from meshkit.base.errors import UsageError
+from meshkit.base.model.rates import format_rate, parse_rate
 from meshkit.probes.bandwidth.results import Measurement, Verdict
-from meshkit.probes.expect import OPERATORS
+from meshkit.probes.evaluation.expect import OPERATORS
 
 RATES = ("rate", "single")
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p95": 0.95, "p99": 0.99, "max": 1.0}

@@ -13,9 +13,9 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
-from meshkit.backends.base.kube import Execution, Kube
-from meshkit.errors import MeshkitError
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Execution, Kube
+from meshkit.clusters.concurrent_calls import call_all
 from meshkit.probes.bandwidth.results import Evidence
 
 TIMEOUT_S = 10.0

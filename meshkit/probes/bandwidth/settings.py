@@ -6,8 +6,8 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.config.duration import parse_option
-from meshkit.errors import UsageError
+from meshkit.base.config.duration import parse_option
+from meshkit.base.errors import UsageError
 from meshkit.probes.bandwidth import expectations
 from meshkit.probes.bandwidth.expectations import Condition
 

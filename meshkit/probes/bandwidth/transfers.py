@@ -10,16 +10,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.errors import MeshkitError
-from meshkit.events import Finished, Observer, Started
-from meshkit.model.rates import format_rate
-from meshkit.pods.program import Program
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Observer, Started
+from meshkit.base.model.rates import format_rate
+from meshkit.base.redaction.messages import remember
+from meshkit.clusters.programs.program import Program
 from meshkit.probes.bandwidth import limits, proxies
 from meshkit.probes.bandwidth.pod import connections, sender, wire
 from meshkit.probes.bandwidth.proxies import Container, Proxy, ProxyReader
 from meshkit.probes.bandwidth.results import MESH, Evidence, Latency, Measurement
 from meshkit.probes.bandwidth.settings import Settings
-from meshkit.redaction.messages import remember
 
 PROGRAM = Program("bandwidth", "meshkit.probes.bandwidth.pod.program", ("meshkit/probes/bandwidth/pod/*.py",))
 PATIENCE_S = 20.0

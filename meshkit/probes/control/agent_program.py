@@ -1,7 +1,7 @@
 """Declare the agent's program."""
 
-from meshkit.pods.libraries import HTTP2
-from meshkit.pods.program import INSIDE, Program
+from meshkit.clusters.programs.libraries import HTTP2
+from meshkit.clusters.programs.program import INSIDE, Program
 
 UNUSED_DNS = (
     "dns/*async*",
@@ -26,24 +26,26 @@ UNUSED_DNS = (
 
 AGENT = Program(
     name="agent",
-    module="meshkit.probes.agent.main",
+    module="meshkit.probes.pod.main",
     files=(
         INSIDE,
         "meshkit/__init__.py",
-        "meshkit/errors.py",
-        "meshkit/kubernetes.py",
-        "meshkit/compatibility/*.py",
-        "meshkit/files/formats.py",
-        "meshkit/runtime/file_limit.py",
-        "meshkit/redaction/*.py",
+        "meshkit/base/errors.py",
+        "meshkit/base/kubernetes.py",
+        "meshkit/base/compatibility/*.py",
+        "meshkit/base/files/formats.py",
+        "meshkit/base/process/file_limit.py",
+        "meshkit/base/redaction/*.py",
         "meshkit/probes/*.py",
-        "meshkit/probes/agent/*.py",
-        "meshkit/probes/agent/outages/*.py",
+        "meshkit/probes/pod/*.py",
+        "meshkit/probes/pod/outages/*.py",
         "meshkit/probes/outages/*.py",
         "meshkit/probes/mechanisms/*.py",
+        "meshkit/probes/evaluation/*.py",
+        "meshkit/probes/transport/*.py",
         "meshkit/probes/nodes/*.py",
-        "meshkit/protocols/*.py",
+        "meshkit/base/protocols/*.py",
     ),
     libraries=(*HTTP2, "dns/*"),
-    excluded=("meshkit/compatibility/command_line.py", *UNUSED_DNS),
+    excluded=("meshkit/base/compatibility/command_line.py", *UNUSED_DNS),
 )

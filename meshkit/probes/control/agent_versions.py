@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from meshkit.errors import UsageError
-from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.session import AnySession
-from meshkit.probes import expect, target_json
+from meshkit.base.errors import UsageError
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.session import AnySession
+from meshkit.probes import target_json
 from meshkit.probes.control import sources
+from meshkit.probes.evaluation import expect
 from meshkit.probes.probe import NEW_FIELDS, Probe
 from meshkit.probes.probe_spec import ProbeSpec
 

@@ -12,16 +12,16 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cache, partial
 from pathlib import Path
 
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.files import inputs
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.files import inputs
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_versions, schedule_secrets
-from meshkit.probes.identity import ContextOptions, TlsContexts
 from meshkit.probes.probe_spec import ScheduleSpec
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.secret_references import MAX_BYTES, SecretReference
-from meshkit.probes.secret_values import Readings, SecretReader, parse_line
+from meshkit.probes.transport.identity import ContextOptions, TlsContexts
+from meshkit.probes.transport.secret_values import Readings, SecretReader, parse_line
 
 REFRESH_S = 2.0
 CERT = ("client", "cert")

@@ -7,11 +7,11 @@ import sys
 from collections.abc import Collection, Iterable
 from urllib.parse import urlsplit
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.probe import Probe, Series
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.probes.route import read_proxy_variable
+from meshkit.probes.transport.route import read_proxy_variable
 
 ACCURACY = (
     f"probes from {LOCAL} are less accurate without Linux: "

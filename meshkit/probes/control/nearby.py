@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
-from meshkit.backends.base.kube import Manifest, Permission, Ref
-from meshkit.errors import ForbiddenError, NotFoundError
-from meshkit.events import Note
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.concurrent_calls import call_each
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED, kubectl
+from meshkit.base.errors import ForbiddenError, NotFoundError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import MANAGED, kubectl
+from meshkit.clusters.backends.base.kube import Manifest, Permission, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 from meshkit.probes.outages.addresses import get_address, get_namespace
 from meshkit.probes.outages.settings import MAX_NEARBY, Relevance

@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from meshkit.errors import NotFoundError, UnreachableError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.probes.agent.chunks import DAMAGE, read_results
-from meshkit.probes.agent.outages import storage
+from meshkit.base.errors import NotFoundError, UnreachableError
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import sources
 from meshkit.probes.control.agent_names import PROBES_OBJECTS
 from meshkit.probes.outages.records import Records
+from meshkit.probes.pod.chunks import DAMAGE, read_results
+from meshkit.probes.pod.outages import storage
 
 
 @dataclass(frozen=True)

@@ -10,17 +10,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from meshkit.backends.base.kube import Kube, Manifest, Ref
-from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.concurrent_calls import write_each
-from meshkit.fleet.lazy_values import Once
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED, get_value
-from meshkit.probes.agent.history import ROLL_UPS, count_merged_segments
-from meshkit.probes.agent.outages import storage
+from meshkit.base.kubernetes import MANAGED, get_value
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.concurrent_calls import write_each
+from meshkit.clusters.lazy_values import Once
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_names
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.control.agent_program import AGENT
+from meshkit.probes.pod.history import ROLL_UPS, count_merged_segments
+from meshkit.probes.pod.outages import storage
 
 ARCHIVE_LABELS = {"app": "mesh-probe", "component": "agent"} | MANAGED
 ARCHIVE_SELECTOR = "app=mesh-probe,component=agent"

@@ -8,10 +8,10 @@ from collections.abc import Mapping
 from functools import cache
 from importlib import resources
 
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.platforms import platform_detection
-from meshkit.platforms.catalog import get_platform
+from meshkit.base.platforms import platform_detection
+from meshkit.base.platforms.catalog import get_platform
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 
 EARTH_RADIUS_KM = 6371.0
 MIN_RTT_S_PER_KM = 9.8e-6

@@ -15,24 +15,24 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import MeshkitError, UnreachableError
-from meshkit.files import formats
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import kubectl
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.files import formats
+from meshkit.base.kubernetes import kubectl
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes import risks
-from meshkit.probes.agent import history
-from meshkit.probes.agent.chunks import read_results
 from meshkit.probes.control import outage_records, probe_agent, regions, run_reports, schedules, sources
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.control.outage_records import Recorded
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.outages.windows import estimate
+from meshkit.probes.pod import history
+from meshkit.probes.pod.chunks import read_results
 from meshkit.probes.probe import Series, group_expectations
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.summary import Summary
 
 JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"
 """Start of the names of the ConfigMaps with results of CronJobs."""

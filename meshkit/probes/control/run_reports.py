@@ -5,12 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from meshkit.probes import expect, target_status
+from meshkit.probes import target_status
 from meshkit.probes.control import local_limits
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.probes.summary import Summary, merge_summaries
 
 NOT_PERMITTED = "not_permitted"
 

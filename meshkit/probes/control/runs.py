@@ -16,21 +16,21 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import LostConnectionError, MeshkitError, UnreachableError
-from meshkit.events import Note
-from meshkit.fleet.concurrent_calls import call_all, call_each
-from meshkit.fleet.session import AnySession
-from meshkit.probes.agent.run_input import RunInput
+from meshkit.base.errors import LostConnectionError, MeshkitError, UnreachableError
+from meshkit.base.events import Note
+from meshkit.base.process.repeats import repeat
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_versions, local_limits, sources
 from meshkit.probes.control.credentials import Credentials
-from meshkit.probes.handshake_budget import MAX_PAUSE_S
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe import Probe, Series, group_expectations, list_references
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.probes.summary import Summary
 from meshkit.probes.target_json import find_references
-from meshkit.runtime.repeats import repeat
+from meshkit.probes.transport.handshake_budget import MAX_PAUSE_S
 
 IDENTITY = "/identity"
 GRACE_S = 15.0

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import ForbiddenError, MeshkitError, NotFoundError, UsageError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import kubectl
+from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UsageError
+from meshkit.base.kubernetes import kubectl
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.secret_references import CONSENT, SecretReference, check_consent
 
 

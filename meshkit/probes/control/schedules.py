@@ -14,20 +14,21 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest, Ref
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters import command_events, deletion_plans
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.errors import MeshkitError
-from meshkit.files import formats
-from meshkit.fleet import command_events, deletion_plans
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.model.deletions import Deletion
-from meshkit.probes import expect, target_json
+from meshkit.probes import target_json
 from meshkit.probes.control import nearby, probe_agent, sources
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.runs import ProbePlan
-from meshkit.probes.layers import MESH
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.outages.settings import OutageSettings
 from meshkit.probes.probe import Probe, Series, list_references, parse_probe

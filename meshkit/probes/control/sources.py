@@ -16,14 +16,14 @@ from functools import partial
 from http import HTTPStatus
 from typing import IO, Any
 
-from meshkit.backends.base.kube import Kube, Ref
-from meshkit.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
-from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import kubectl
-from meshkit.probes.agent.run_input import RunInput
+from meshkit.base.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
+from meshkit.base.kubernetes import kubectl
+from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER, AGENT_PORT, PROBE_SELECTOR
 from meshkit.probes.control.agent_program import AGENT
+from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe_spec import LOCAL
 
 COMMAND = tuple(AGENT.create_command("run"))
@@ -78,7 +78,7 @@ def choose_hint(cluster: Cluster, in_federation: str) -> str:
 
 def run_locally(request: RunInput, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:
     """Run the requested probes on this machine with the agent's program, and yield the output lines."""
-    argv = [sys.executable, "-m", "meshkit.probes.agent", "run"]
+    argv = [sys.executable, "-m", "meshkit.probes.pod", "run"]
     # In its own session, the child gets no Ctrl-C from the terminal, which would look like a crash.
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as child:
         watch = threading.Thread(target=_stop_in_time, args=(child, until, is_stopped), daemon=True)

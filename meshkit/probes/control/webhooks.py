@@ -6,15 +6,15 @@ import json
 import time
 from collections.abc import Iterable
 
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.fleet.cluster import Cluster, PlainCluster
-from meshkit.fleet.session import AnySession
-from meshkit.probes.agent.outages import receiver
-from meshkit.probes.agent.outages.receiver import Receiver
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import schedule_secrets, schedules, sources
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.outages.settings import Webhook
+from meshkit.probes.pod.outages import receiver
+from meshkit.probes.pod.outages.receiver import Receiver
 
 COMMAND = tuple(AGENT.create_command("notify", "--config", "/config/agent.json"))
 TIMEOUT_S = 2 * receiver.TIMEOUT_S + 30.0

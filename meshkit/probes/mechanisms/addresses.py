@@ -9,14 +9,14 @@ from itertools import chain, zip_longest
 from time import monotonic
 from typing import Any
 
-from meshkit.probes.loop import WAIT_FOR_KEY, WRITE, Expired, Loop, Wait
 from meshkit.probes.mechanisms.handshakes import read_handshake, start_handshake
-from meshkit.probes.names import Address, parse_address
-from meshkit.probes.poller import WRITE_ALWAYS
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import PROBER_FAULTS, ProbeFailed, format_one_line, get_errno_reason
-from meshkit.probes.route import DirectRoute
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, WRITE, Expired, Loop, Wait
+from meshkit.probes.transport.names import Address, parse_address
+from meshkit.probes.transport.poller import WRITE_ALWAYS
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import DirectRoute
 
 HEAD_START_S = 0.2
 """Time after which the next address is tried too. It is curl's default for --happy-eyeballs-timeout-ms."""

@@ -15,20 +15,20 @@ from time import monotonic
 from typing import Any
 from urllib.parse import parse_qsl, quote_plus, urlencode
 
-from meshkit.probes.http_fields import Fields
-from meshkit.probes.logins import Login, format_basic
-from meshkit.probes.loop import Expired, Steps, Wait, wait_until
 from meshkit.probes.mechanisms.http_client import HttpClient
 from meshkit.probes.mechanisms.request import build_request, parse_url
 from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.secure import Peer
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
-from meshkit.probes.secret_values import Token
+from meshkit.probes.transport.http_fields import Fields
+from meshkit.probes.transport.logins import Login, format_basic
+from meshkit.probes.transport.loop import Expired, Steps, Wait, wait_until
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.secret_values import Token
 
 TIMEOUT_S = 10.0
 PAUSE_S = 2.0

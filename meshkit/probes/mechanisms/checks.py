@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from meshkit.probes.searches import CONDITIONS
+from meshkit.probes.transport.searches import CONDITIONS
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,10 +6,10 @@ import zlib
 from collections.abc import Generator
 from typing import Any
 
-from meshkit.probes.loop import Wait, wait_for_next_turn
+from meshkit.base.protocols.http1 import split_list
 from meshkit.probes.mechanisms.response import HttpResponse
 from meshkit.probes.reasons import ProbeFailed
-from meshkit.protocols.http1 import split_list
+from meshkit.probes.transport.loop import Wait, wait_for_next_turn
 
 MAX_BYTES = 16 << 20
 """Maximum size of a decompressed body, even if ``max_bytes`` is higher."""

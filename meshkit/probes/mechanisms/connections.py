@@ -6,16 +6,16 @@ from collections.abc import Generator
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.probes.http_fields import Fields
-from meshkit.probes.loop import Expired, Wait, explain_failure
+from meshkit.base.protocols.http1 import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms.addresses import connect_directly
 from meshkit.probes.mechanisms.request import DEFAULTS
 from meshkit.probes.mechanisms.stream import TcpStream
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import PROBER_FAULTS, ProbeFailed, describe_failure, format_one_line
-from meshkit.probes.route import Proxy, Route
 from meshkit.probes.sample import Sample
-from meshkit.protocols.http1 import InvalidResponseError, ResponseParser
+from meshkit.probes.transport.http_fields import Fields
+from meshkit.probes.transport.loop import Expired, Wait, explain_failure
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Proxy, Route
 
 LOGIN_HEADER = "proxy-authorization"
 STATUS_REASONS = {403: "prohibited", 500: "unreachable", 502: "unreachable", 503: "unreachable", 504: "unreachable"}

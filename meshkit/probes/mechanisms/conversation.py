@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from meshkit.probes import searches
-from meshkit.probes.loop import Expired, Steps, Wait
 from meshkit.probes.mechanisms.checks import compile_pattern
 from meshkit.probes.mechanisms.stream import ByteStream
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.transport import searches
+from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 MAX_BYTES = 1 << 20
 """The most that one conversation receives."""

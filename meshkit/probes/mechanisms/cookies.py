@@ -9,8 +9,8 @@ from types import SimpleNamespace
 from typing import Any
 from urllib.request import Request
 
-from meshkit.probes.http_fields import Fields
 from meshkit.probes.mechanisms.request import HttpRequest
+from meshkit.probes.transport.http_fields import Fields
 
 # The least that a browser must support (RFC 6265, 6.1).
 MAX_COOKIES = 50

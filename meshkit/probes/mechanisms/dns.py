@@ -21,16 +21,16 @@ import dns.name
 import dns.rcode
 import dns.rdatatype
 
-from meshkit.probes import host_names
-from meshkit.probes.datagram import Datagram
-from meshkit.probes.loop import Expired, Steps, Wait
 from meshkit.probes.mechanisms.dns_checks import DnsCheck, format_sections
 from meshkit.probes.mechanisms.secure import Peer, open_tcp
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import WRONG_RECORDS, ProbeFailed, format_one_line
-from meshkit.probes.route import DirectRoute, Route
 from meshkit.probes.sample import Sample
-from meshkit.probes.search_workers import wait_for_result
+from meshkit.probes.transport import host_names
+from meshkit.probes.transport.datagram import Datagram
+from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import DirectRoute, Route
+from meshkit.probes.transport.search_workers import wait_for_result
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 SYSTEM = "system"

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.probes import searches
-from meshkit.probes.loop import Steps
 from meshkit.probes.mechanisms.checks import Patterns
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import WRONG_RECORDS, ProbeFailed, format_one_line
+from meshkit.probes.transport import searches
+from meshkit.probes.transport.loop import Steps
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 SECTIONS = ("answer", "authority", "additional")
 

@@ -1,16 +1,16 @@
-"""Run the exchanges of ``meshkit.protocols`` on the probes' loop."""
+"""Run the exchanges of ``meshkit.base.protocols`` on the probes' loop."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
 from typing import Any
 
-from meshkit.probes.loop import Wait
+from meshkit.base.protocols import catalog
+from meshkit.base.protocols.steps import Answer, Exchange, Hello, Inbox, Receive, Send
 from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.protocols import catalog
-from meshkit.protocols.steps import Answer, Exchange, Hello, Inbox, Receive, Send
+from meshkit.probes.transport.loop import Wait
 
 HELLO = Hello(client="meshkit-probe")
 

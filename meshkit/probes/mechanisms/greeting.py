@@ -12,15 +12,15 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from meshkit.probes.loop import WAIT_FOR_KEY, Expired, Loop, Steps, Wait
+from meshkit.base.protocols import catalog
+from meshkit.base.protocols.steps import Answer, Inbox
 from meshkit.probes.mechanisms.exchanges import HELLO, check_refusal, run_exchange
 from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed
 from meshkit.probes.sample import Sample
-from meshkit.probes.servers import GREETERS, GREETINGS, Server, Servers
-from meshkit.protocols import catalog
-from meshkit.protocols.steps import Answer, Inbox
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Expired, Loop, Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.servers import GREETERS, GREETINGS, Server, Servers
 
 PROMPT_S = 0.1
 """The time, after two round trips, for which a first probe waits for a greeting."""

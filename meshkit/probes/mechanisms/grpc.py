@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, ClassVar
 
-from meshkit.probes.loop import Steps, Wait
+from meshkit.base.protocols import grpc
+from meshkit.base.protocols.urls import HEALTH_CHECK
 from meshkit.probes.mechanisms import http2
 from meshkit.probes.mechanisms.auth import Auth
 from meshkit.probes.mechanisms.http import UNAUTHORIZED, is_denial
@@ -16,12 +17,11 @@ from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
 from meshkit.probes.mechanisms.tls import RBAC_DENIED, check_alpn
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
-from meshkit.protocols import grpc
-from meshkit.protocols.urls import HEALTH_CHECK
+from meshkit.probes.transport.loop import Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
 
 ALPN = ("h2",)
 FIELDS = (*grpc.FIELDS, ("user-agent", "meshkit-probe"))

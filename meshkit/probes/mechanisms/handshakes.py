@@ -16,9 +16,9 @@ from socket import IPPROTO_TCP, SO_ERROR, SO_LINGER, SOCK_STREAM, SOL_SOCKET
 from time import monotonic
 from typing import Any
 
-from meshkit.probes.names import Address
 from meshkit.probes.sample import Sample
-from meshkit.probes.sockets import bind_source, create_socket
+from meshkit.probes.transport.names import Address
+from meshkit.probes.transport.sockets import bind_source, create_socket
 
 if sys.platform == "linux":
     from socket import SOCK_CLOEXEC, SOCK_NONBLOCK, TCP_INFO

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any
 
-from meshkit.probes.loop import ITEMS_PER_TURN, Wait, wait_for_next_turn
+from meshkit.base.protocols.http1 import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms.request import HttpRequest
 from meshkit.probes.mechanisms.response import Body, HttpResponse
 from meshkit.probes.mechanisms.stream import ByteStream
 from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
-from meshkit.protocols.http1 import InvalidResponseError, ResponseParser
+from meshkit.probes.transport.loop import ITEMS_PER_TURN, Wait, wait_for_next_turn
 
 
 def exchange(

@@ -8,16 +8,16 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from meshkit.probes import searches
-from meshkit.probes.http_fields import TOKEN
-from meshkit.probes.loop import Expired, Steps, Wait
+from meshkit.base.redaction.messages import shorten
 from meshkit.probes.mechanisms import compression
 from meshkit.probes.mechanisms.checks import Patterns
 from meshkit.probes.mechanisms.response import HttpResponse
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.redaction.messages import shorten
+from meshkit.probes.transport import searches
+from meshkit.probes.transport.http_fields import TOKEN
+from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 HOPS = ("first", "last", "all")
 SECRET_NAME = re.compile(r"cookie|auth|token|secret|passw|key|session|location", re.IGNORECASE)

@@ -6,7 +6,6 @@ from collections.abc import Generator
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from meshkit.probes.loop import Wait
 from meshkit.probes.mechanisms import connections, http1
 from meshkit.probes.mechanisms.request import HttpRequest, format_authority
 from meshkit.probes.mechanisms.response import Body, HttpResponse
@@ -14,9 +13,10 @@ from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, open_stream
 from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
 from meshkit.probes.mechanisms.tls import check_alpn
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.loop import Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
 
 VERSIONS = {"1.1": ("http/1.1",), "2": ("h2",)}
 """HTTP versions and their ALPN names."""

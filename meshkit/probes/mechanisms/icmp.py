@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from meshkit.probes import packet_timestamps
-from meshkit.probes.icmp_sockets import MAX_SIZE, MIN_SIZE
-from meshkit.probes.loop import WAIT_FOR_KEY, Steps
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import OK, ProbeFailed
-from meshkit.probes.route import DirectRoute
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport.icmp_sockets import MAX_SIZE, MIN_SIZE
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import DirectRoute
 
 
 @dataclass(frozen=True)

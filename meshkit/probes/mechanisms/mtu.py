@@ -13,13 +13,13 @@ from collections.abc import Generator
 from time import monotonic
 from typing import Any
 
-from meshkit.probes import packet_timestamps
-from meshkit.probes.icmp_sockets import DONT_FRAGMENT, MAX_SIZE, PROBE, Ping, PingSocket
-from meshkit.probes.loop import WAIT_FOR_KEY, Wait
-from meshkit.probes.names import Address
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import MTU_BLACK_HOLE, OK, ProbeFailed
-from meshkit.probes.sockets import create_socket
+from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport.icmp_sockets import DONT_FRAGMENT, MAX_SIZE, PROBE, Ping, PingSocket
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Wait
+from meshkit.probes.transport.names import Address
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.sockets import create_socket
 
 MIN_SIZE = {socket.AF_INET: 576, socket.AF_INET6: 1280}
 HEADERS = {socket.AF_INET: 28, socket.AF_INET6: 48}

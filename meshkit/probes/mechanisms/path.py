@@ -13,15 +13,15 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, ClassVar
 
-from meshkit.probes import packet_timestamps
-from meshkit.probes.icmp_sockets import NONCE_LENGTH, Ping
-from meshkit.probes.loop import WAIT_FOR_KEY, Steps, Wait
 from meshkit.probes.mechanisms import mtu
 from meshkit.probes.mechanisms.syns import SynSender
-from meshkit.probes.names import Address
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import OK, ProbeFailed
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport.icmp_sockets import NONCE_LENGTH, Ping
+from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps, Wait
+from meshkit.probes.transport.names import Address
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 METHODS = ("tcp", "icmp")
 TRIES = 2

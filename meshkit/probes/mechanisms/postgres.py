@@ -6,15 +6,15 @@ from collections.abc import Generator
 from dataclasses import dataclass, field, replace
 from typing import Any, ClassVar
 
-from meshkit.probes.loop import Steps, Wait
+from meshkit.base.protocols.steps import TlsMode
+from meshkit.base.protocols.urls import NAME
 from meshkit.probes.mechanisms.exchanges import HELLO, ask
 from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, open_tcp, start_tls
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
-from meshkit.protocols.steps import TlsMode
-from meshkit.protocols.urls import NAME
+from meshkit.probes.transport.loop import Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
 
 SSL_MODES: dict[str, TlsMode] = {"prefer": "prefer", "require": "require", "disable": "disable"}
 

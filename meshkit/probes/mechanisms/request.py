@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
-from meshkit.probes import host_names
-from meshkit.probes.http_fields import TOKEN, Fields, parse_header
-from meshkit.redaction.messages import shorten
+from meshkit.base.redaction.messages import shorten
+from meshkit.probes.transport import host_names
+from meshkit.probes.transport.http_fields import TOKEN, Fields, parse_header
 
 PORTS = {"http": 80, "https": 443}
 PATH_SAFE = "/%:;=@!$&'()*+,~?[]|"

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from meshkit.base.protocols.http1 import Headers
 from meshkit.probes.reasons import ProbeFailed
-from meshkit.protocols.http1 import Headers
 
 
 class HttpResponse(NamedTuple):

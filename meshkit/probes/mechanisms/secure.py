@@ -14,16 +14,16 @@ from contextlib import suppress
 from time import monotonic
 from typing import Any, NamedTuple, NoReturn
 
-from meshkit.probes import host_names
-from meshkit.probes.loop import Wait
 from meshkit.probes.mechanisms import certificate, greeting
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.stream import RECEIVE, ByteStream, TcpStream
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport import host_names
+from meshkit.probes.transport.loop import Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
 
 SEND = 65536
 """Bytes to encrypt at once, so that a large body doesn't block the loop."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from typing import NamedTuple
 
+from meshkit.base.protocols import postgres, smtp
+from meshkit.base.protocols.steps import Answer, Exchange, Inbox, Send, Step, decode
 from meshkit.probes.reasons import ProbeFailed, format_one_line
-from meshkit.protocols import postgres, smtp
-from meshkit.protocols.steps import Answer, Exchange, Inbox, Send, Step, decode
 
 MAX_LINES = 100
 READY = Answer("served")

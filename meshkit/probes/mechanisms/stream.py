@@ -8,7 +8,7 @@ from contextlib import suppress
 from socket import MSG_PEEK, SO_LINGER, SOL_SOCKET
 from typing import Any, Protocol
 
-from meshkit.probes.loop import READ, WRITE, Wait
+from meshkit.probes.transport.loop import READ, WRITE, Wait
 
 RECEIVE = 65536
 """Maximum number of bytes to read at once."""

@@ -12,12 +12,12 @@ import socket
 import struct
 from typing import Any
 
-from meshkit.probes import packet_timestamps, packets
-from meshkit.probes.icmp_sockets import HOP_LIMIT, MAX_PACKET_SIZE, PER_TURN, Ping
-from meshkit.probes.loop import Loop
-from meshkit.probes.names import Address
 from meshkit.probes.reasons import OK, ProbeFailed
-from meshkit.probes.sockets import create_socket
+from meshkit.probes.transport import packet_timestamps, packets
+from meshkit.probes.transport.icmp_sockets import HOP_LIMIT, MAX_PACKET_SIZE, PER_TURN, Ping
+from meshkit.probes.transport.loop import Loop
+from meshkit.probes.transport.names import Address
+from meshkit.probes.transport.sockets import create_socket
 
 RESET = 4
 SYN = 2

@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import ClassVar
 
-from meshkit.probes.loop import Expired, Steps
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
 from meshkit.probes.mechanisms.stream import TcpStream
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.loop import Expired, Steps
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
 
 
 @dataclass(frozen=True)

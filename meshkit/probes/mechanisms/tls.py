@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, ClassVar
 
-from meshkit.probes.loop import Expired, Steps, Wait
+from meshkit.base.protocols import catalog
+from meshkit.base.protocols.steps import Inbox
 from meshkit.probes.mechanisms import greeting
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.conversation import Conversation, Step, check_steps
@@ -22,13 +23,12 @@ from meshkit.probes.mechanisms.secure import HandshakeOptions, Peer, TlsStream, 
 from meshkit.probes.mechanisms.starttls import UPGRADES
 from meshkit.probes.mechanisms.stream import ByteStream, TcpStream
 from meshkit.probes.mechanisms.tls_options import TlsOptions
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import ProbeFailed, format_one_line
-from meshkit.probes.route import Route
 from meshkit.probes.sample import Sample
-from meshkit.probes.servers import GREETERS, Server
-from meshkit.protocols import catalog
-from meshkit.protocols.steps import Inbox
+from meshkit.probes.transport.loop import Expired, Steps, Wait
+from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.route import Route
+from meshkit.probes.transport.servers import GREETERS, Server
 
 ALERT_S = 0.1
 """The time, in addition to that of two handshakes, for which a probe waits for a late alert."""

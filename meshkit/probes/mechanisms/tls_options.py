@@ -5,9 +5,9 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass
 
-from meshkit.probes.identity import TLS_VERSIONS, ContextOptions
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.transport.identity import TLS_VERSIONS, ContextOptions
+from meshkit.probes.transport.probe_resources import ProbeResources
 
 VERIFICATIONS = ("system", "mesh", "none")
 

@@ -12,20 +12,20 @@ from dataclasses import dataclass, replace
 from functools import partial
 from http import HTTPStatus
 
-from meshkit.errors import DeadlineError, MeshkitError, UnreachableError
-from meshkit.events import Progress
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.session import AnySession
-from meshkit.probes.agent.node_protocol import CONTROL_PORT
+from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
+from meshkit.base.events import Progress
+from meshkit.base.protocols import http1
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.session import AnySession
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.node_control.selection import Nodes
 from meshkit.probes.nodes import planning
 from meshkit.probes.nodes.inventory import SILENT, Node
 from meshkit.probes.nodes.planning import NodePlan
 from meshkit.probes.nodes.results import NodeResults
+from meshkit.probes.pod.node_protocol import CONTROL_PORT
 from meshkit.probes.probe import Probe
 from meshkit.probes.specs.request import Pace
-from meshkit.probes.summary import Summary
-from meshkit.protocols import http1
 
 TASK = "probe"
 REQUEST_S = 15.0

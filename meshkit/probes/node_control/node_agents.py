@@ -12,15 +12,14 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from meshkit.backends.base.kube import Manifest
-from meshkit.errors import MeshkitError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.pods import PodError, PodWatcher
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED, kubectl
-from meshkit.pods import specs
-from meshkit.probes.agent import responder
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import MANAGED, kubectl
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.pods import PodError, PodWatcher
+from meshkit.clusters.programs import specs
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.node_control import selection
@@ -29,6 +28,7 @@ from meshkit.probes.nodes.inventory import REFUSED, STARTING, STOPPED, Node
 from meshkit.probes.plain import agents, temporary_agents
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
+from meshkit.probes.pod import responder
 
 PERMISSIONS = (*temporary_agents.PERMISSIONS, ("create", "pods", ""), *agents.PORT_FORWARD)
 RESOURCES = {"requests": {"cpu": "0", "memory": "32Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}}

@@ -8,18 +8,18 @@ from dataclasses import replace
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.backends.base.kube import Permission, Ref
-from meshkit.errors import ForbiddenError, UnreachableError, UsageError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.pods import get_unready_reason
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import is_ready, kubectl
-from meshkit.probes.agent.node_agent import KEPT, KEPT_FOR_PEERS
-from meshkit.probes.agent.node_protocol import METRICS_PORT
+from meshkit.base.errors import ForbiddenError, UnreachableError, UsageError
+from meshkit.base.kubernetes import is_ready, kubectl
+from meshkit.clusters.backends.base.kube import Permission, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.pods import get_unready_reason
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import COLLECTOR, COLLECTOR_SELECTOR
 from meshkit.probes.node_control import targets
 from meshkit.probes.nodes.inventory import NODE, ZONE
 from meshkit.probes.nodes.results import PEERS, NodeResults
+from meshkit.probes.pod.node_agent import KEPT, KEPT_FOR_PEERS
+from meshkit.probes.pod.node_protocol import METRICS_PORT
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
 

@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from itertools import zip_longest
 
-from meshkit.errors import ForbiddenError, UsageError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
+from meshkit.base.errors import ForbiddenError, UsageError
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.nodes import inventory
 from meshkit.probes.nodes.fault import join_names
 from meshkit.probes.nodes.inventory import Node

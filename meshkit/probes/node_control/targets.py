@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from meshkit.probes.agent import responder
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.nodes import planning
+from meshkit.probes.pod import responder
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from meshkit.probes.expect import REFUSED
+from meshkit.probes.evaluation.expect import REFUSED
 from meshkit.probes.nodes import groups, suspects
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import NODE, ZONE, Node

@@ -6,12 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from meshkit.probes import expect
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes import diagnosis, groups
 from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, ZONE, Node
 from meshkit.probes.nodes.results import PEERS, NodeResults
-from meshkit.probes.summary import Summary
 
 NO_ZONE = "(none)"
 

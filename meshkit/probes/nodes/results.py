@@ -7,9 +7,9 @@ from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
 
 from meshkit.probes import probe
+from meshkit.probes.evaluation.stats import Sketch
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes.inventory import NODE, Node
-from meshkit.probes.stats import Sketch
-from meshkit.probes.summary import Summary
 
 # The names of the targets in a node's own cluster. They contain a space, so that no cluster can have them.
 PEERS = probe.PEERS

@@ -6,7 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from meshkit.probes.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
+from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
 from meshkit.probes.outages.addresses import get_namespace
 from meshkit.probes.outages.detector import CALM_S
 from meshkit.probes.outages.outage import AFTERMATH_S, Outage

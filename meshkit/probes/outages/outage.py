@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Literal
 
-from meshkit.probes.layers import LAYERS, NETWORK
+from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.outages.records import KINDS, Episode, Evidence, Kind
 from meshkit.probes.probe import Series
 from meshkit.probes.reasons import INCOMPLETE_ANSWERS, MISSING_LOGINS, WRONG_ANSWERS, WRONG_DNS_ANSWERS

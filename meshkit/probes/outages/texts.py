@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import UTC, datetime
 
-from meshkit.probes.expect import HAS_RESULTS
-from meshkit.probes.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
+from meshkit.probes.evaluation.expect import HAS_RESULTS
+from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
 from meshkit.probes.outages.outage import AFTERMATH_S, Outage
 from meshkit.probes.outages.records import Episode, Evidence
 from meshkit.probes.reasons import OK, REASONS, format_one_line

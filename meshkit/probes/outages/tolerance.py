@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from meshkit.probes import expect
+from meshkit.probes.evaluation import expect
 from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
 
 CHANCE = 1e-4

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
-from meshkit.probes import slo
+from meshkit.probes.evaluation import slo
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import NOTICEABLE_LOSS, Tolerance
 from meshkit.probes.probe import Series
-from meshkit.probes.summary import Summary
 
 MIN_FAILURES = 2
 DOWN_SHARE = 0.5

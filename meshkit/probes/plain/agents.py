@@ -6,13 +6,13 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from meshkit.backends.base.kube import Manifest, Permission
-from meshkit.errors import ForbiddenError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.pod_problems import PodRules
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import is_ready
-from meshkit.pods import specs
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.kubernetes import is_ready
+from meshkit.clusters.backends.base.kube import Manifest, Permission
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.pod_problems import PodRules
+from meshkit.clusters.programs import specs
+from meshkit.clusters.session import AnySession
 
 TASK = "agents"
 

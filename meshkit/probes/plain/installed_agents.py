@@ -7,18 +7,18 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from meshkit.backends.base.kube import Ref
-from meshkit.config import file
-from meshkit.config.problem import Problem
+from meshkit.base.config import file
+from meshkit.base.config.problem import Problem
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.files import formats
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.deletions import Deletion
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.pods import get_unready_reason
+from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.errors import MeshkitError, UsageError
-from meshkit.files import formats
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.pods import get_unready_reason
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import kubectl
-from meshkit.model.deletions import Deletion
 from meshkit.probes.control import probe_agent, schedules
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBE_SELECTOR, PROBES_OBJECTS, SCHEDULE_RELEASE
 from meshkit.probes.plain import agents

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
-from meshkit.backends.base.kube import Kube, Ref
-from meshkit.errors import UsageError
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED, kubectl, load_balancer_address
-from meshkit.platforms.catalog import LoadBalancer, get_platform
-from meshkit.platforms.platform_detection import detect_load_balancer
-from meshkit.probes.agent import responder
+from meshkit.base.errors import UsageError
+from meshkit.base.kubernetes import MANAGED, kubectl, load_balancer_address
+from meshkit.base.platforms.catalog import LoadBalancer, get_platform
+from meshkit.base.platforms.platform_detection import detect_load_balancer
+from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.plain import agents
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.settings import INTERNAL
+from meshkit.probes.pod import responder
 
 TASK = "routes"
 

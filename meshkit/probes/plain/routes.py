@@ -10,24 +10,24 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import cycle
 
-from meshkit.errors import DeadlineError, MeshkitError
-from meshkit.events import Progress
-from meshkit.fleet.session import AnySession
-from meshkit.model.federation import host_port
-from meshkit.probes.agent import responder
+from meshkit.base.errors import DeadlineError, MeshkitError
+from meshkit.base.events import Progress
+from meshkit.base.model.federation import host_port
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import runs
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 from meshkit.probes.control.runs import ProbePlan
-from meshkit.probes.layers import NETWORK
+from meshkit.probes.evaluation.layers import NETWORK
+from meshkit.probes.evaluation.summary import merge_summaries
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.names import parse_address
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import TASK, LoadBalancers
 from meshkit.probes.plain.settings import PODS, list_pairs
+from meshkit.probes.pod import responder
 from meshkit.probes.probe import Probe, ProbeTarget, Series
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
-from meshkit.probes.summary import merge_summaries
+from meshkit.probes.transport.names import parse_address
 
 CHECK = ProbeSpec("check", every_s=0.2)
 CHECK_COUNT = 3

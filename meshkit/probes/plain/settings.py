@@ -7,8 +7,8 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.errors import UsageError
-from meshkit.probes.layers import LAYERS, NETWORK
+from meshkit.base.errors import UsageError
+from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 
 AUTO, PODS, INTERNAL, PUBLIC = ROUTES = ("auto", "pods", "internal", "public")

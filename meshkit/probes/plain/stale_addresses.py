@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED_SELECTOR, load_balancer_address
+from meshkit.base.kubernetes import MANAGED_SELECTOR, load_balancer_address
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control import schedules
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
-from meshkit.probes.layers import NETWORK
+from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
 
 

@@ -12,21 +12,21 @@ import time
 from functools import partial
 from typing import Self
 
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.errors import NotFoundError, UsageError
-from meshkit.events import Note
-from meshkit.fleet.cluster import Cluster
-from meshkit.fleet.concurrent_calls import call_all
-from meshkit.fleet.pods import PodError
-from meshkit.fleet.session import AnySession
-from meshkit.kubernetes import MANAGED, kubectl
-from meshkit.pods import specs
-from meshkit.pods.images import DEFAULT_IMAGE
-from meshkit.probes.agent import responder
+from meshkit.base.errors import NotFoundError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import MANAGED, kubectl
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.pods import PodError
+from meshkit.clusters.programs import specs
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.plain import agents
 from meshkit.probes.plain.agents import Agent
+from meshkit.probes.pod import responder
 
 DEADLINE_S = 60
 RENEW_S = 10.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from meshkit.config.duration import format_duration
-from meshkit.errors import UsageError
-from meshkit.probes.layers import LAYERS, NETWORK
+from meshkit.base.config.duration import format_duration
+from meshkit.base.errors import UsageError
+from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 
 CHOICES = ("node", "zone")

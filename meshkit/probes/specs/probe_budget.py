@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from meshkit.config.problem import Problem
+from meshkit.base.config.problem import Problem
 from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE, ProbeSpec
 
 MAX_SERIES = 1000

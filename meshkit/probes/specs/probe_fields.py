@@ -17,12 +17,13 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from pydantic import AfterValidator, BeforeValidator, Field, TypeAdapter, WrapValidator, create_model
 from pydantic.fields import FieldInfo
 
-from meshkit.config.schema_base import Port, SchemaModel, create_validation_error
-from meshkit.probes import host_names, mechanisms, target_json
+from meshkit.base.config.schema_base import Port, SchemaModel, create_validation_error
+from meshkit.probes import mechanisms, target_json
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.searches import format_json_value
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.specs.probe_secrets import is_expected_secret, is_sent_secret, is_spoken_secret
+from meshkit.probes.transport import host_names
+from meshkit.probes.transport.searches import format_json_value
 
 MAX_TEXT_LENGTH = 4096
 MAX_ROOTS_LENGTH = 32768

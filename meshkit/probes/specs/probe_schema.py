@@ -6,13 +6,14 @@ from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, create_model
 
-from meshkit.config import duration
-from meshkit.config.names import MAX_NAME_LENGTH
-from meshkit.config.problem import Problem, Where
-from meshkit.config.schema_base import Name, SchemaModel, create_validation_error, describe_unknown, problems
-from meshkit.probes import expect as expectations
+from meshkit.base.config import duration
+from meshkit.base.config.names import MAX_NAME_LENGTH
+from meshkit.base.config.problem import Problem, Where
+from meshkit.base.config.schema_base import Name, SchemaModel, create_validation_error, describe_unknown, problems
+from meshkit.base.redaction.messages import shorten
+from meshkit.probes.evaluation import expect as expectations
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.labels import parse_labels
-from meshkit.probes.layers import LAYERS
 from meshkit.probes.mechanisms import NAMES
 from meshkit.probes.outages.settings import MAX_NEARBY, RESOLVE_AFTER_S, Webhook
 from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, MAX_RETRIES
@@ -20,7 +21,6 @@ from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.specs import probe_fields
 from meshkit.probes.specs.probe_secrets import is_expected_secret
-from meshkit.redaction.messages import shorten
 
 MECHANISMS = tuple(name for name in NAMES if name != "echo")
 """The mechanisms that an entry can use. ``echo`` is only for probes of the mesh layer."""

@@ -10,12 +10,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from meshkit.compatibility.documents import rename_probe_keys
-from meshkit.config import file
-from meshkit.config.duration import format_duration
-from meshkit.config.problem import Problem, Where, create_usage_error
-from meshkit.config.schema_base import describe_unknown, format_value
-from meshkit.probes.layers import LAYERS
+from meshkit.base.compatibility.documents import rename_probe_keys
+from meshkit.base.config import file
+from meshkit.base.config.duration import format_duration
+from meshkit.base.config.problem import Problem, Where, create_usage_error
+from meshkit.base.config.schema_base import describe_unknown, format_value
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (
     CRON_INTERVALS_S,

@@ -11,10 +11,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from meshkit.config.duration import parse_option
-from meshkit.config.schema_base import describe_unknown
-from meshkit.errors import UsageError
-from meshkit.model.federation import host_port, is_address
+from meshkit.base.config.duration import parse_option
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation import host_port, is_address
 from meshkit.probes.probe import get_longest_s
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_fields, probes, service_location

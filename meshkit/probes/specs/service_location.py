@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from meshkit.config.schema_base import describe_unknown
-from meshkit.errors import UsageError
-from meshkit.model.federation import host_port
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation import host_port
+from meshkit.base.protocols import urls
 from meshkit.probes.probe_spec import LOCAL
-from meshkit.protocols import urls
 
 FORMS = "a datacenter (aks), a service (aks/frontend), host:port or a URL"
 SOURCES = "a datacenter (aks), a service (aks/frontend), or local for this machine"

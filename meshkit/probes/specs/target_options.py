@@ -11,11 +11,11 @@ from typing import Any, get_args, get_origin
 
 from pydantic import TypeAdapter, ValidationError
 
-from meshkit.config import document
-from meshkit.config.schema_base import describe_unknown
-from meshkit.errors import UsageError
+from meshkit.base.config import document
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml.loader import YamlError
 from meshkit.probes import mechanisms, target_json
-from meshkit.yaml.loader import YamlError
 
 HELP = "meshkit probe run --help"
 REFERENCE = re.compile(r"\{\s*(?:file|env|secret|key):\s")

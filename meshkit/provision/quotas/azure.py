@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
 from meshkit.provision.quotas.base import Ask, Quota, Usage
 from meshkit.provision.records import Pool
 from meshkit.provision.spec import ClusterSpec

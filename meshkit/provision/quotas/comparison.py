@@ -6,9 +6,9 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from meshkit.errors import CombinedError, MeshkitError
-from meshkit.events import Note, Progress
-from meshkit.fleet.concurrent_calls import call_all
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.base.events import Note, Progress
+from meshkit.clusters.concurrent_calls import call_all
 from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.inventory import Inventory
 from meshkit.provision.quotas.aws import AwsAccount

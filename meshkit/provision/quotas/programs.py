@@ -11,9 +11,9 @@ import tempfile
 from contextlib import suppress
 from typing import IO, Any
 
-from meshkit.backends.base.clock import Clock
-from meshkit.errors import MeshkitError
-from meshkit.redaction.messages import shorten
+from meshkit.base.errors import MeshkitError
+from meshkit.base.redaction.messages import shorten
+from meshkit.clusters.backends.base.clock import Clock
 
 TIMEOUT_S = 180.0
 """The limit for one command. ``az vm list-skus`` downloads megabytes."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 
-from meshkit.probes.stats import RELATIVE_ERROR, Sketch
+from meshkit.probes.evaluation.stats import RELATIVE_ERROR, Sketch
 from meshkit.report.formatting import format_duration
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.probes.tables import QUANTILES

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from meshkit.probes.layers import LAYERS, MESH, NETWORK, Link
+from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK, Link
 from meshkit.report.formatting import format_difference, format_duration, format_share
 from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.report.probes.tables import BROKEN

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from meshkit.probes.expect import REFUSED
-from meshkit.probes.layers import LAYERS, sort_probes
+from meshkit.probes.evaluation.expect import REFUSED
+from meshkit.probes.evaluation.layers import LAYERS, sort_probes
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import NOTHING, format_duration, format_share
 from meshkit.report.html.components import scroll
 from meshkit.report.html.markup import Markup, tag

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import OK, REASONS
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import format_duration, format_share
 from meshkit.report.html.components import bar, sign, table
 from meshkit.report.html.markup import Markup

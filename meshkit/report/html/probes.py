@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.evaluation.stats import COARSE, RELATIVE_ERROR
+from meshkit.probes.evaluation.summary import LATE_S
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.stats import COARSE, RELATIVE_ERROR
-from meshkit.probes.summary import LATE_S
 from meshkit.report.formatting import count, format_duration, format_error, format_period, format_share
 from meshkit.report.html import probe_tables
 from meshkit.report.html.components import badge, facts, finding, findings, section, table

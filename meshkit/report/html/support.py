@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
+from meshkit.diagnosis.support.document import Bundle, File
 from meshkit.report import checks, trace
 from meshkit.report.formatting import count, format_period
 from meshkit.report.html.components import badge, bullets, facts, finding, findings, section
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.html.page import render_page
-from meshkit.support.document import Bundle, File
 
 MOST_SEVERE_FIRST = ("fail", "skip", "warn")
 

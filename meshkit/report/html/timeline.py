@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.outage import Outage
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import count, format_duration
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.html.scale import format_clock

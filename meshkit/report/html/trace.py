@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.result import Diagnosis, HopResult
 from meshkit.report.formatting import format_duration
 from meshkit.report.html.components import badge, bullets, finding, findings, section, sign
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.html.page import render_page
 from meshkit.report.trace import SIGNS, describe_verdict
-from meshkit.trace.cause import Finding
-from meshkit.trace.result import Diagnosis, HopResult
 
 
 def as_html(diagnosis: Diagnosis) -> str:

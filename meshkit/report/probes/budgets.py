@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from meshkit.probes.evaluation.slo import Budget
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.slo import Budget
 from meshkit.report.formatting import NOTHING, Table, format_period
 
 COLUMNS = ("from", "to", "probe", "availability", "failed", "budget left", "not measured")

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from meshkit.probes.expect import REACHABLE, Verdict
-from meshkit.probes.layers import order
+from meshkit.probes.evaluation.expect import REACHABLE, Verdict
+from meshkit.probes.evaluation.layers import order
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.report.formatting import format_time

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from meshkit.probes.expect import REFUSED
+from meshkit.probes.evaluation.expect import REFUSED
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS, format_one_line
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import NOTHING, Table, format_duration, format_share, format_time
 from meshkit.report.live import BROKEN, LiveView
 from meshkit.report.probes.tables import choose_main, mark_agent

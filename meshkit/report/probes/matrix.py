@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.probes.layers import Link
+from meshkit.probes.evaluation.layers import Link
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
 from meshkit.report.formatting import COLUMN_GAP, NOTHING, format_duration, format_share

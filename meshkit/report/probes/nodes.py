@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from meshkit.probes.expect import HAS_RESULTS
+from meshkit.probes.evaluation.expect import HAS_RESULTS
 from meshkit.probes.nodes import groups
 from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, Node

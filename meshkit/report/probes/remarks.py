@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 
-from meshkit.probes.expect import Verdict
-from meshkit.probes.layers import LAYERS, sort_probes
+from meshkit.probes.evaluation.expect import Verdict
+from meshkit.probes.evaluation.layers import LAYERS, sort_probes
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
 from meshkit.probes.reasons import (

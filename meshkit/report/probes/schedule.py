@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from meshkit.config import duration
-from meshkit.probes.layers import LAYERS
+from meshkit.base.config import duration
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 from meshkit.probes.specs import probe_budget

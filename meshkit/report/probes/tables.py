@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from meshkit.probes.expect import REFUSED
-from meshkit.probes.layers import GATEWAY, LAYERS, MESH, NETWORK, Link
+from meshkit.probes.evaluation.expect import REFUSED
+from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, Link
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
-from meshkit.probes.summary import Summary
 from meshkit.report.formatting import (
     NOTHING,
     Table,

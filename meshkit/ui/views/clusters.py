@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 
-from meshkit.consul.names import SERVER_CERT
-from meshkit.health.paths import Path
-from meshkit.model.federation_state import CertificateState, DatacenterState, ServerState
-from meshkit.platforms.catalog import get_platform
+from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
+from meshkit.base.platforms.catalog import get_platform
+from meshkit.diagnosis.health.paths import Path
+from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import bar, scroll, section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag

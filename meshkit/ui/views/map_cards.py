@@ -6,11 +6,11 @@ import math
 from collections import Counter
 from collections.abc import Sequence
 
-from meshkit.expose.pod.names import DRAINED, READY
 from meshkit.report.formatting import count, format_duration, format_share
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.traffic import format_rate, format_throughput
 from meshkit.report.traffic_order import Group, is_failing, sort_flows
+from meshkit.services.expose.pod.names import DRAINED, READY
 from meshkit.ui.links import Link, is_broken, is_busy
 from meshkit.ui.overview import Overview
 from meshkit.ui.traffic import UNKNOWN

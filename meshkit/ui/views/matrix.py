@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from statistics import median
 
-from meshkit.health.paths import Path
+from meshkit.diagnosis.health.paths import Path
 from meshkit.report.formatting import NOTHING, count, format_duration, format_share
 from meshkit.report.html.components import scroll
 from meshkit.report.html.markup import Content, Markup, tag

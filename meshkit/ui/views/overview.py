@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from statistics import median
 
-from meshkit.consul.names import SERVER_CERT
-from meshkit.model.federation_state import Problem
+from meshkit.base.model.federation_state import Problem
+from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import SHOWN, facts, section, sign
 from meshkit.report.html.markup import Markup, tag

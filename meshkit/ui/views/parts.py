@@ -6,11 +6,11 @@ import re
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from meshkit.model.federation_state import Problem, Severity
+from meshkit.base.model.federation_state import Problem, Severity
+from meshkit.base.process import hints
 from meshkit.report.formatting import format_period
 from meshkit.report.html.components import sign
 from meshkit.report.html.markup import Content, Markup, tag
-from meshkit.runtime import hints
 from meshkit.ui.jobs import Job
 
 SIGNS: dict[Severity, str] = {"error": "✘", "unknown": "?", "warning": "!"}

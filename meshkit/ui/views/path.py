@@ -5,8 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 
-from meshkit.health.paths import Path
-from meshkit.probes.layers import LAYERS
+from meshkit.diagnosis.health.paths import Path
+from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.report.formatting import format_duration
@@ -18,8 +20,6 @@ from meshkit.report.html.pairs import describe_series
 from meshkit.report.html.trace import hops
 from meshkit.report.trace import SIGNS as FINDING_SIGNS
 from meshkit.report.trace import VERDICTS
-from meshkit.trace.cause import Finding
-from meshkit.trace.result import Diagnosis
 from meshkit.ui.jobs import Job
 from meshkit.ui.overview import Overview
 from meshkit.ui.views.matrix import SIGNS

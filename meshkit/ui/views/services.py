@@ -6,12 +6,12 @@ import shlex
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from meshkit.consul.config_entries import ANY, Intention, find_matching_intention
-from meshkit.consul.names import PROBE
+from meshkit.diagnosis.trace.mesh.evidence import Instance
+from meshkit.mesh.consul.config_entries import ANY, Intention, find_matching_intention
+from meshkit.mesh.consul.names import PROBE
 from meshkit.report.formatting import NOTHING, count
 from meshkit.report.html.components import badge, facts, section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag
-from meshkit.trace.mesh.evidence import Instance
 from meshkit.ui.jobs import Job
 from meshkit.ui.overview import Overview
 from meshkit.ui.views.parts import action, clock, command, heading, progress, view

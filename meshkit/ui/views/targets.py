@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from meshkit.health.paths import MIN_FAILURES, Measurement
+from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement
 from meshkit.probes.probe import Series
 from meshkit.probes.reasons import REASONS
 from meshkit.report.formatting import NOTHING, format_duration, format_share

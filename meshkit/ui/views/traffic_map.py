@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby, permutations
 
-from meshkit.expose.prices import CLOUDS
-from meshkit.platforms.catalog import get_title
+from meshkit.base.platforms.catalog import get_title
 from meshkit.report.formatting import count
 from meshkit.report.html.components import scroll
 from meshkit.report.html.markup import Markup, tag
+from meshkit.services.expose.prices import CLOUDS
 from meshkit.ui.links import KINDS, Link, create_links
 from meshkit.ui.overview import Overview
 from meshkit.ui.views.map_cards import create_card, describe

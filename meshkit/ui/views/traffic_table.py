@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.expose.flows import Flow
-from meshkit.expose.pod.names import DRAINED, READY
 from meshkit.report import traffic
 from meshkit.report.formatting import count
 from meshkit.report.html.components import section, table
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.traffic_order import Group, is_failing, sort_flows
+from meshkit.services.expose.flows import Flow
+from meshkit.services.expose.pod.names import DRAINED, READY
 from meshkit.ui.overview import Overview
 
 MAX_FLOWS = 200

@@ -6,10 +6,10 @@ import json
 from contextlib import suppress
 from io import BufferedReader, BytesIO
 
-from capture.files import FILES, ICMP_ERRORS
-from meshkit.capture.pcap_reader import read_stream
-from meshkit.capture.session import CaptureSession
-from meshkit.errors import MeshkitError
+from diagnosis.capture.files import FILES, ICMP_ERRORS
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.capture.pcap_reader import read_stream
+from meshkit.diagnosis.capture.session import CaptureSession
 from meshkit.report import capture as report
 
 SEEDS = [*FILES.values(), ICMP_ERRORS]

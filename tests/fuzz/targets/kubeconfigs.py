@@ -8,12 +8,12 @@ from pathlib import Path
 
 import yaml
 
-from meshkit.backends import kubeconfig, kubeconfig_files
-from meshkit.backends.credential_plugin import PluginLogin
-from meshkit.backends.credentials import StaticLogin
-from meshkit.backends.kubeconfig_entries import read_contexts
-from meshkit.errors import UsageError
-from meshkit.redaction import messages
+from meshkit.base.errors import UsageError
+from meshkit.base.redaction import messages
+from meshkit.clusters.backends import kubeconfig, kubeconfig_files
+from meshkit.clusters.backends.credential_plugin import PluginLogin
+from meshkit.clusters.backends.credentials import StaticLogin
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 
 CANARY = "canary4711"
 _TEXT = f"""\

@@ -2,11 +2,11 @@
 
 from contextlib import suppress
 
-from meshkit.errors import UsageError
-from meshkit.redaction.messages import forget_all
-from meshkit.trace.headers import parse_headers
-from meshkit.trace.plain.arguments import parse_destination
-from meshkit.trace.sockets import parse_sockets
+from meshkit.base.errors import UsageError
+from meshkit.base.redaction.messages import forget_all
+from meshkit.diagnosis.trace.headers import parse_headers
+from meshkit.diagnosis.trace.plain.arguments import parse_destination
+from meshkit.diagnosis.trace.sockets import parse_sockets
 
 SEEDS = [
     b"https://shop.example:8443/a?b=c",

@@ -9,11 +9,11 @@ from contextlib import suppress
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from meshkit.errors import UsageError
-from meshkit.federation.mesh_yaml import build
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml import loader as yaml_loader
+from meshkit.base.yaml.text import dump_yaml
+from meshkit.mesh.federation.mesh_yaml import build
 from meshkit.probes.specs import probes
-from meshkit.yaml import loader as yaml_loader
-from meshkit.yaml.text import dump_yaml
 
 MESH = """\
 federation: shop

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.lab.traffic import settings
 from meshkit.lab.traffic.settings import CLOSED, Openings, Settings, SettingsChange
 

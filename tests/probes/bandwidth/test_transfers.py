@@ -14,7 +14,7 @@ import pytest
 
 from fakes.local_pods import LocalPods
 from linux_only import needs_linux
-from meshkit.events import ignore
+from meshkit.base.events import ignore
 from meshkit.probes.bandwidth import proxies, transfers
 from meshkit.probes.bandwidth.pod import receiver, sender, wire
 from meshkit.probes.bandwidth.proxies import Container, Proxy

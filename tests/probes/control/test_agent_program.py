@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.pods import libraries
+from meshkit.clusters.programs import libraries
 from meshkit.probes.control.agent_program import AGENT
 
 IMPORT_ALL = """
@@ -54,7 +54,7 @@ def test_archive_contains_all_imports(agent: Path) -> None:
     done = isolated("-c", IMPORT_ALL, str(agent))
 
     assert done.returncode == 0, done.stderr
-    assert {"meshkit.probes.mechanisms.tcp", "meshkit.probes.agent.daemon"} <= set(done.stdout.split())
+    assert {"meshkit.probes.mechanisms.tcp", "meshkit.probes.pod.daemon"} <= set(done.stdout.split())
 
 
 def test_no_module_imports_excluded_part_of_dnspython(agent: Path) -> None:
@@ -94,22 +94,22 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
         if not name.startswith(
             (
                 "meshkit/probes/",
-                "meshkit/protocols/",
-                "meshkit/pods/inside/",
-                "meshkit/redaction/",
-                "meshkit/compatibility/",
+                "meshkit/base/protocols/",
+                "meshkit/base/pod/",
+                "meshkit/base/redaction/",
+                "meshkit/base/compatibility/",
             )
         )
     ]
     assert outside == [
         "meshkit/__init__.py",
-        "meshkit/errors.py",
-        "meshkit/files/__init__.py",
-        "meshkit/files/formats.py",
-        "meshkit/kubernetes.py",
-        "meshkit/pods/__init__.py",
-        "meshkit/runtime/__init__.py",
-        "meshkit/runtime/file_limit.py",
+        "meshkit/base/__init__.py",
+        "meshkit/base/errors.py",
+        "meshkit/base/files/__init__.py",
+        "meshkit/base/files/formats.py",
+        "meshkit/base/kubernetes.py",
+        "meshkit/base/process/__init__.py",
+        "meshkit/base/process/file_limit.py",
     ]
 
 

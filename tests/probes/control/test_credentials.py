@@ -6,10 +6,10 @@ import os
 import pytest
 
 from meshkit import Fleet
-from meshkit.errors import UsageError
-from meshkit.federation.probe_targets import mesh_schedules
-from meshkit.probes.agent.run_input import RunInput
+from meshkit.base.errors import UsageError
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import credentials, schedules, sources
+from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import CONSENT, SecretReference
 from probes.sites import reply, serve_site

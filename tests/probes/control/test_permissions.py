@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from meshkit.probes.control import run_reports
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
 
 
 def _outcome(source: str, reason: str) -> ProbeReport:

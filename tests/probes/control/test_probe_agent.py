@@ -10,10 +10,10 @@ import pytest
 from fakes import plans
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
-from meshkit.backends.base.kube import Manifest, Ref
-from meshkit.federation.install import releases
-from meshkit.federation.removal import teardown
-from meshkit.federation.steps import proxies
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.removal import teardown
+from meshkit.mesh.federation.steps import proxies
 from meshkit.probes.control import agent_names, probe_agent
 from meshkit.probes.control.agent_program import AGENT
 

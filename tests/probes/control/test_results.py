@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.federation.probe_targets import mesh_schedules
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary
 
 
 def window(source: str, *, ago_s: float = 60.0, probe: str = "network", reason: str = "ok") -> dict[str, Any]:

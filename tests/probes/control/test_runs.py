@@ -14,17 +14,17 @@ import pytest
 
 from fakes.consul import FakeConsul
 from fakes.federation import FakeFederation
-from meshkit.errors import ForbiddenError, LostConnectionError
-from meshkit.events import Note
-from meshkit.federation.config_entries import temporary_intentions
-from meshkit.federation.probe_targets import mesh_runs, targets
-from meshkit.federation.probe_targets.targets import MeshPlan
+from meshkit.base.errors import ForbiddenError, LostConnectionError
+from meshkit.base.events import Note
+from meshkit.mesh.federation.config_entries import temporary_intentions
+from meshkit.mesh.federation.probe_targets import mesh_runs, targets
+from meshkit.mesh.federation.probe_targets.targets import MeshPlan
 from meshkit.probes.control import runs
 from meshkit.probes.control.runs import RunLength
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.probe import Probe, Series
 from meshkit.probes.probe_spec import LOCAL, SERVICE, ProbeSpec
-from meshkit.probes.summary import Summary
 from probes import responders
 
 END = json.dumps({"end": {"started": 1, "skipped": 0, "latest_s": 0}}).encode()

@@ -11,13 +11,13 @@ import pytest
 
 from fakes import plans
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.consul import config_entries
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Ref
 from meshkit.deploy import helm_releases
-from meshkit.errors import MeshkitError
-from meshkit.federation import runner
-from meshkit.federation.config_entries import service_intentions, temporary_intentions
-from meshkit.federation.probe_targets import mesh_schedules
+from meshkit.mesh.consul import config_entries
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.config_entries import service_intentions, temporary_intentions
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import schedules
 from meshkit.probes.probe_spec import CRON_INTERVALS_S, ProbeSpec, ScheduleSpec
 

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes.once import Prober
 
 

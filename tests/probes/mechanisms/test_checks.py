@@ -5,12 +5,13 @@ from datetime import timedelta
 
 import pytest
 
-from meshkit.probes import expect, search_workers, searches
 from meshkit.probes.engine import Engine
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.probe import Probe, create_target, parse_probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
-from meshkit.probes.summary import Summary, merge_summaries
+from meshkit.probes.transport import search_workers, searches
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.mechanisms.test_dns import answers, server

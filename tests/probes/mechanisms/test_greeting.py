@@ -19,9 +19,9 @@ from meshkit.probes.mechanisms.redis import RedisTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.once import SERIES, observe

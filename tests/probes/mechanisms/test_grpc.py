@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from h2.connection import H2Connection
 
+from meshkit.base.protocols.grpc import encode_request
 from meshkit.probes.mechanisms.grpc import GrpcTarget
-from meshkit.protocols.grpc import encode_request
 from probes import http2_server, responders
 from probes.authority import Authority, server_context
 from probes.http2_server import answer

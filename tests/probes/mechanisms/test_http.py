@@ -14,7 +14,7 @@ import pytest
 
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.probe import Probe, parse_probe
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.once import CLOCK, SERIES, observe

@@ -10,10 +10,10 @@ import pytest
 from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 
-from meshkit.probes.loop import ITEMS_PER_TURN
+from meshkit.base.protocols.http2 import Call
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.request import build_request
-from meshkit.protocols.http2 import Call
+from meshkit.probes.transport.loop import ITEMS_PER_TURN
 from probes import http2_server, responders
 from probes.authority import Authority, server_context
 from probes.http2_server import frame

@@ -11,12 +11,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from linux_only import needs_icmp, needs_linux
-from meshkit.probes import icmp_sockets, packet_timestamps, packets
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms.icmp import IcmpTarget
 from meshkit.probes.probe import Probe
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport import icmp_sockets, packet_timestamps, packets
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes.once import CLOCK, SERIES, observe
 
 

@@ -14,10 +14,10 @@ from scapy.layers.inet import IP, TCP
 from scapy.layers.inet6 import IPv6
 
 from linux_only import needs_linux, require_root
-from meshkit.probes import packets
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.mechanisms.syns import build_syn
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport import packets
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.once import observe
 

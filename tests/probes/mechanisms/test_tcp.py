@@ -16,9 +16,9 @@ from linux_only import needs_linux
 from meshkit.probes.mechanisms.connections import connect
 from meshkit.probes.mechanisms.handshakes import RESENT_RTT_ERROR_S
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.probe_resources import ProbeResources
 from meshkit.probes.reasons import get_errno_reason
 from meshkit.probes.sample import Sample
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.once import CLOCK, observe
 

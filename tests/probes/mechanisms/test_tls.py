@@ -14,7 +14,7 @@ import pytest
 
 from linux_only import needs_linux
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
 from probes.authority import HOUR, Authority, server_context
 from probes.once import CLOCK, observe, patience_s

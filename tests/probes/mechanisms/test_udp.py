@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.probes import packet_timestamps
 from meshkit.probes.mechanisms.udp import UdpTarget
-from meshkit.probes.probe_resources import ProbeResources
+from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes.once import CLOCK, observe
 
 Reply = Callable[[socket.socket, bytes, tuple[str, int]], None]

@@ -12,12 +12,12 @@ from bench.simulated_nodes import create_nodes
 
 from fakes.clock import FakeClock
 from fakes.kube import FakeCluster
-from meshkit.backends.base.kube import Ref, Reply
-from meshkit.errors import ForbiddenError, UnreachableError
-from meshkit.events import ignore
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.fleet.concurrent_calls import MAX_CALLS
-from meshkit.fleet.session import Session
+from meshkit.base.errors import ForbiddenError, UnreachableError
+from meshkit.base.events import ignore
+from meshkit.clusters.backends.base.kube import Ref, Reply
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import MAX_CALLS
+from meshkit.clusters.session import Session
 from meshkit.probes.node_control import selection, targets
 from meshkit.probes.node_control.measurement import Measurement
 from meshkit.probes.node_control.node_agents import NodeAgents

@@ -4,17 +4,17 @@ import json
 import math
 from dataclasses import dataclass, field
 
-from meshkit.probes.agent.outages.ledger import Ledger
-from meshkit.probes.agent.outages.messages import Sender
-from meshkit.probes.agent.outages.storage import Ongoing
 from meshkit.probes.engine import get_offset_s
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.detector import Observation
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Records
 from meshkit.probes.outages.settings import Webhook
+from meshkit.probes.pod.outages.ledger import Ledger
+from meshkit.probes.pod.outages.messages import Sender
+from meshkit.probes.pod.outages.storage import Ongoing
 from meshkit.probes.probe import Probe, Series
 from meshkit.probes.secret_references import SecretReference
 

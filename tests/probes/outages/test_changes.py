@@ -2,8 +2,8 @@
 
 import pytest
 
-from meshkit.errors import ForbiddenError
-from meshkit.probes.agent.outages.changes import MAX_PAGES, MAX_PODS, ChangeReader
+from meshkit.base.errors import ForbiddenError
+from meshkit.probes.pod.outages.changes import MAX_PAGES, MAX_PODS, ChangeReader
 
 TIME = "2026-09-21T14:00:00Z"
 

@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
-from meshkit.probes.agent.expectations import ExpectationState
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.records import Evidence, Records, check_line
 from meshkit.probes.outages.windows import estimate
-from meshkit.probes.summary import Summary
+from meshkit.probes.pod.expectations import ExpectationState
 from probes.outages.simulation import START, Fault, Simulation, layers, target
 
 PAIR = layers("aks", "eks")

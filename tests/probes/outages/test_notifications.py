@@ -6,21 +6,21 @@ from dataclasses import dataclass, field, replace
 
 import pytest
 
-from meshkit.errors import MeshkitError
-from meshkit.probes.agent.chunks import read_results
-from meshkit.probes.agent.config import ConfigMapSource
-from meshkit.probes.agent.job import append_results
-from meshkit.probes.agent.job_results import Job
-from meshkit.probes.agent.outages import notifier
-from meshkit.probes.agent.outages.messages import Sender
-from meshkit.probes.agent.outages.receiver import Receiver, RejectedError
-from meshkit.probes.agent.outages.storage import check_line
-from meshkit.probes.summary import Summary
+from meshkit.base.errors import MeshkitError
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod.chunks import read_results
+from meshkit.probes.pod.config import ConfigMapSource
+from meshkit.probes.pod.job import append_results
+from meshkit.probes.pod.job_results import Job
+from meshkit.probes.pod.outages import notifier
+from meshkit.probes.pod.outages.messages import Sender
+from meshkit.probes.pod.outages.receiver import Receiver, RejectedError
+from meshkit.probes.pod.outages.storage import check_line
 from probes import responders
-from probes.agent import tls
-from probes.agent.agents import Agent, probe, until
-from probes.agent.servers import Fake, FakeKubernetes, serving
 from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
+from probes.pod import tls
+from probes.pod.agents import Agent, probe, until
+from probes.pod.servers import Fake, FakeKubernetes, serving
 
 PAIR = layers("aks", "eks")
 BOTH = ["Outage: aks → eks (network)", "Resolved: aks → eks (network)"]

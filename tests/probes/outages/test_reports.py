@@ -6,16 +6,16 @@ import time
 
 import pytest
 
-from meshkit.backends.base.kube import Ref
+from meshkit.base.errors import UsageError
 from meshkit.cli.probe.output import render
-from meshkit.errors import UsageError
-from meshkit.federation import lock
-from meshkit.federation.probe_targets import mesh_schedules
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import lock
+from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules, webhooks
+from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.specs import probes
-from meshkit.probes.summary import Summary
 from probes.outages.simulation import START, WEBHOOK, Fault, Simulation, layers, target
 
 TEXT = "network: connections to the gateways on TCP 443 timed out"

@@ -3,10 +3,10 @@
 import pytest
 
 from meshkit.api import trace_outages
-from meshkit.errors import ForbiddenError, UnreachableError
+from meshkit.base.errors import ForbiddenError, UnreachableError
+from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.probes.control import schedules, sources
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
-from meshkit.trace.result import Diagnosis
 from probes.outages.simulation import START, Fault, Simulation, target
 
 HEALTHY = Diagnosis("route", "healthy", (), None, None, (), (), (), 1.0)

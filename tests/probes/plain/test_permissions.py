@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from meshkit.errors import ForbiddenError
-from meshkit.fleet.cluster import PlainCluster
+from meshkit.base.errors import ForbiddenError
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.probes.node_control import node_agents
 from meshkit.probes.plain import agents, installed_agents, temporary_agents
 

@@ -10,17 +10,17 @@ from dataclasses import replace
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.backends.base.kube import Ref
-from meshkit.errors import UsageError
-from meshkit.fleet.cluster import PlainCluster
-from meshkit.pods.inside.server import create_json_page
-from meshkit.probes.agent import peer_results, responder
+from meshkit.base.errors import UsageError
+from meshkit.base.pod.server import create_json_page
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.cluster import PlainCluster
 from meshkit.probes.control import runs, sources
+from meshkit.probes.evaluation.summary import merge_summaries
 from meshkit.probes.plain import routes
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import LoadBalancers
+from meshkit.probes.pod import peer_results, responder
 from meshkit.probes.probe_spec import ProbeSpec
-from meshkit.probes.summary import merge_summaries
 
 JOB = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "run", "namespace": "kube-system", "uid": "1"}}
 AGENT = Agent("pod", "127.0.0.1", JOB, {"app": "run"})

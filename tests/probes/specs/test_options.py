@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from meshkit.api.arguments import as_pairs
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.probes.specs import probes
 from meshkit.probes.specs.target_options import parse_target
 

@@ -19,10 +19,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshkit.config.names import LEGAL_NAME
-from meshkit.errors import UsageError
-from meshkit.probes import expect, mechanisms
-from meshkit.probes.layers import LAYERS
+from meshkit.base.config.names import LEGAL_NAME
+from meshkit.base.errors import UsageError
+from meshkit.probes import mechanisms
+from meshkit.probes.evaluation import expect
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.specs import probe_fields, probe_schema, probes
 from meshkit.probes.specs.probe_budget import MAX_PER_SECOND, MAX_SERIES, calculate_load

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from meshkit.base.errors import UsageError
 from meshkit.cli.probe.options import PaceOptions, Selection
-from meshkit.errors import UsageError
-from meshkit.probes.layers import LAYERS
+from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.specs import request, service_location
 from meshkit.probes.specs.request import Pace

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from meshkit.errors import UsageError
+from meshkit.base.errors import UsageError
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.specs.request import ProbeRequest, create_spec, parse_pace
 

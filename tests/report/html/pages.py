@@ -9,16 +9,16 @@ from datetime import UTC, datetime
 from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import healthy
-from meshkit.errors import MeshkitError
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.support.document import Bundle, File, UnavailableItem
+from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.issues import DoctorReport, merge_issues
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
+from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report.html.probes import as_html as probes_as_html
 from meshkit.report.html.support import create_index
 from meshkit.report.html.trace import as_html as trace_as_html
-from meshkit.support.document import Bundle, File, UnavailableItem
-from meshkit.trace.evidence import DataSource
-from meshkit.trace.issues import DoctorReport, merge_issues
-from meshkit.trace.mesh.diagnosis import diagnose
-from meshkit.trace.result import Diagnosis
 from report.probe_reports import BEGAN, create_report, report_with_troubles
 
 HOSTILE = "<script>document.title='owned'</script>"

@@ -1,5 +1,0 @@
-"""Call Consul's HTTP API through python-consul2."""
-
-from meshkit.backends.consul.client import ConsulClient
-
-__all__ = ["ConsulClient"]

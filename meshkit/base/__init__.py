@@ -1,0 +1,1 @@
+"""Provide the values, errors and formats that all features share."""

@@ -1,0 +1,159 @@
+"""Parse and format the settings of a namespace's proxies, and supply their defaults."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, replace
+from decimal import Decimal
+from typing import Any
+
+from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.model.exposure import DEFAULT, ProxySettings
+
+KI = 1 << 10
+MI = 1 << 20
+GI = 1 << 30
+SIZES = {"Gi": GI, "Mi": MI, "Ki": KI, "G": 10**9, "M": 10**6, "k": 10**3, "": 1}
+AGENT_CPU_LIMIT_MILLIS = 500
+"""The agent's CPU limit if only Envoy's is set. A quota on limits.cpu needs one for each container."""
+
+
+@dataclass(frozen=True)
+class Unit:
+    """A kind of Kubernetes quantity. ``factors`` convert from each suffix to the stored whole number."""
+
+    factors: dict[str, int]
+    format: Callable[[int], str]
+
+
+def format_cpu(millis: int) -> str:
+    """Format CPUs as the API server does, so that a stored object equals the desired one."""
+    return f"{millis}m" if millis % 1000 else str(millis // 1000)
+
+
+def format_bytes(size: int) -> str:
+    """Format a size as the API server does, so that a stored object equals the desired one."""
+    return min((f"{size // factor}{suffix}" for suffix, factor in SIZES.items() if size % factor == 0), key=len)
+
+
+COUNT = Unit({"": 1}, str)
+CPU = Unit({"": 1000, "m": 1}, format_cpu)
+BYTES = Unit(SIZES, format_bytes)
+
+
+@dataclass(frozen=True)
+class Setting:
+    """A field of ProxySettings with its range. A ``default`` of 0 stands for no limit."""
+
+    field: str
+    unit: Unit
+    default: int
+    least: int
+    most: int
+
+
+ACCESS_LOG = "accessLog"
+OFF = "off"
+LOG_LEVELS = (OFF, "errors", "all")
+
+QUANTITIES = {
+    "replicas": Setting("replicas", COUNT, default=2, least=1, most=100),
+    "workers": Setting("workers", COUNT, default=1, least=1, most=64),
+    "cpu": Setting("cpu_millis", CPU, default=50, least=1, most=64_000),
+    "cpuLimit": Setting("cpu_limit_millis", CPU, default=0, least=100, most=64_000),
+    "memory": Setting("memory_bytes", BYTES, default=64 * MI, least=16 * MI, most=256 * GI),
+    "memoryLimit": Setting("memory_limit_bytes", BYTES, default=GI, least=128 * MI, most=256 * GI),
+    "connections": Setting("connections", COUNT, default=3000, least=1, most=1_000_000),
+    "window": Setting("window_bytes", BYTES, default=512 * KI, least=64 * KI, most=64 * MI),
+    "agentCpu": Setting("agent_cpu_millis", CPU, default=20, least=1, most=64_000),
+    "agentCpuLimit": Setting("agent_cpu_limit_millis", CPU, default=0, least=100, most=64_000),
+    "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MI, least=16 * MI, most=256 * GI),
+    "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MI, least=128 * MI, most=256 * GI),
+}
+SETTINGS = (*QUANTITIES, ACCESS_LOG)
+"""All keys."""
+
+REQUESTS = ("cpu", "memory", "agentCpu", "agentMemory")
+"""The keys that must not exceed the key with the suffix ``Limit``."""
+
+
+def update(settings: ProxySettings, texts: Iterable[str]) -> ProxySettings:
+    """Return the settings after changes of the form ``KEY=VALUE``, or raise UsageError."""
+    changes: dict[str, Any] = {}
+    for text in texts:
+        key, _, value = text.partition("=")
+        if key not in SETTINGS:
+            reason = describe_unknown(key, list(SETTINGS), "setting of proxies")
+            raise UsageError(f"{key!r}: {reason}", hint="use KEY=VALUE, such as cpuLimit=1")
+        if key == ACCESS_LOG:
+            changes["access_log"] = _parse_log_level(value)
+        else:
+            changes[QUANTITIES[key].field] = 0 if value == DEFAULT else _parse(key, value)
+    changed = replace(settings, **changes)
+    _check_requests(changed)
+    return changed
+
+
+def add_defaults(settings: ProxySettings) -> ProxySettings:
+    """Return the values that apply. Only CPU limits can remain 0."""
+    values: dict[str, Any] = {each.field: getattr(settings, each.field) or each.default for each in QUANTITIES.values()}
+    values["access_log"] = settings.access_log or OFF
+    if settings.cpu_limit_millis and not settings.agent_cpu_limit_millis:
+        limit = min(settings.cpu_limit_millis, AGENT_CPU_LIMIT_MILLIS)
+        values["agent_cpu_limit_millis"] = max(limit, settings.agent_cpu_millis)
+    return replace(settings, **values)
+
+
+def describe(settings: ProxySettings) -> dict[str, str]:
+    """Return the values that are set by their keys, in the form that ``update`` reads."""
+    values = {key: getattr(settings, each.field) for key, each in QUANTITIES.items()}
+    texts = {key: QUANTITIES[key].unit.format(value) for key, value in values.items() if value}
+    return texts | ({ACCESS_LOG: settings.access_log} if settings.access_log else {})
+
+
+def get_log_config(settings: ProxySettings) -> dict[str, str]:
+    """Return the part of the proxies' configuration for the access log, which is empty if the log is off."""
+    return {"access_log": settings.access_log} if settings.access_log else {}
+
+
+def get_resources(settings: ProxySettings, *, for_agent: bool) -> dict[str, dict[str, str]]:
+    """Return the resources of Envoy's container, or of the agent's containers."""
+    values = describe(add_defaults(settings))
+    keys = {"cpu": "agentCpu", "memory": "agentMemory"} if for_agent else {"cpu": "cpu", "memory": "memory"}
+    return {
+        "requests": {resource: values[key] for resource, key in keys.items()},
+        "limits": {resource: values[f"{key}Limit"] for resource, key in keys.items() if f"{key}Limit" in values},
+    }
+
+
+def _parse_log_level(text: str) -> str:
+    if text in (OFF, DEFAULT):
+        return ""
+    if text not in LOG_LEVELS:
+        raise UsageError(f"invalid value {text!r} for {ACCESS_LOG}", hint=f"use one of: {', '.join(LOG_LEVELS)}")
+    return text
+
+
+def _parse(key: str, text: str) -> int:
+    setting = QUANTITIES[key]
+    found = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]{1,6})?)([A-Za-z]*)", text)
+    number = Decimal(found[1]) * setting.unit.factors.get(found[2], 0) if found else Decimal(0)
+    if number != int(number) or not setting.least <= number <= setting.most:
+        limits = f"{setting.unit.format(setting.least)} to {setting.unit.format(setting.most)}"
+        raise UsageError(f"invalid value {text!r} for {key}", hint=f"use a value from {limits}, or {key}={DEFAULT}")
+    return int(number)
+
+
+def _check_requests(settings: ProxySettings) -> None:
+    applied = add_defaults(settings)
+    texts = describe(applied)
+    for key in REQUESTS:
+        limit = getattr(applied, QUANTITIES[f"{key}Limit"].field)
+        if limit and getattr(applied, QUANTITIES[key].field) > limit:
+            raise UsageError(
+                f"{key}={texts[key]} is more than {key}Limit={texts[f'{key}Limit']}",
+                hint=f"lower {key}, or add the setting {key}Limit={texts[key]}",
+                scope=str(settings.place),
+            )

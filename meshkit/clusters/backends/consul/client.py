@@ -1,0 +1,271 @@
+"""Implement the protocol Consul with the endpoints of python-consul2.
+
+A call that uses a raw path although the library has an endpoint for it states the reason. A ``repeated`` write is
+idempotent, reads the current state first, or has an index that makes Consul refuse it a second time.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from consul import base as consul_base
+
+from meshkit.base.errors import ForbiddenError, NotFoundError, UnreachableError
+from meshkit.base.files import spool
+from meshkit.base.process.repeats import repeated
+from meshkit.clusters.backends.base.consul import Keyring, Member
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.backends.consul.endpoints import Endpoints
+from meshkit.clusters.backends.consul.errors import NO_MESH_CA, UnknownTokenError
+from meshkit.clusters.backends.consul.transport import Transport
+
+SERF_STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
+"""Names of Serf's MemberStatus values. See https://pkg.go.dev/github.com/hashicorp/serf/serf#MemberStatus."""
+
+REGISTER_ARGUMENTS = {
+    "Node": "node",
+    "Address": "address",
+    "NodeMeta": "node_meta",
+    "SkipNodeUpdate": "skipnodeupdate",
+    "Service": "service",
+}
+"""The argument of the library's ``catalog.register`` for each key of a catalog entry."""
+
+
+class ConsulClient:
+    """A client for the Consul servers of one datacenter, which it reaches through a port forward."""
+
+    def __init__(self, datacenter: str, port: int, token: str, ca_file: str) -> None:
+        self._datacenter = datacenter
+        self._transport = Transport(datacenter, port, ca_file)
+        self._client = Endpoints(self._transport, token)
+
+    def close(self) -> None:
+        """Close the connections, so that the port forward can end."""
+        self._transport.close()
+
+    def leader(self) -> str:
+        return str(self._client.status.leader() or "")
+
+    def wan_members(self) -> Sequence[Member]:
+        return [_parse_member(entry) for entry in self._client.agent.members(wan=True)]
+
+    def lan_members(self) -> Sequence[Member]:
+        return [_parse_member(entry) for entry in self._client.agent.members(wan=False)]
+
+    def keyrings(self) -> Sequence[Keyring]:
+        return [
+            Keyring(datacenter=each["Datacenter"], wan=each["WAN"], installed=each["Keys"], used=each["PrimaryKeys"])
+            for each in self._client.operator.keyring.list()
+        ]
+
+    @repeated
+    def install_gossip_key(self, key: str) -> None:
+        self._client.operator.keyring.create(key)
+
+    @repeated
+    def use_gossip_key(self, key: str) -> None:
+        self._client.operator.keyring.update(key)
+
+    @repeated
+    def remove_gossip_key(self, key: str) -> None:
+        self._client.operator.keyring.delete(key)
+
+    def services(self, datacenter: str) -> Mapping[str, Sequence[str]]:
+        _, services = self._client.catalog.services(dc=datacenter)
+        return services or {}
+
+    def instances(self, service: str, datacenter: str) -> Sequence[Manifest]:
+        _, instances = self._client.catalog.service(service, dc=datacenter)
+        return instances or []
+
+    def health(self, service: str, datacenter: str, *, proxies: bool = False, matching: str = "") -> Sequence[Manifest]:
+        if not proxies and not matching:
+            _, instances = self._client.health.service(service, dc=datacenter)
+            return instances or []
+        # The library has no filters, and no endpoint for sidecars.
+        params = [("dc", datacenter)] + ([("filter", matching)] if matching else [])
+        kind = "connect" if proxies else "service"
+        return self._request("get", f"/v1/health/{kind}/{service}", params=params) or []
+
+    def discovery_chain(self, service: str, datacenter: str) -> Manifest:
+        # The library's class DiscoveryChain has no methods.
+        return self._request("get", f"/v1/discovery-chain/{service}", params=[("compile-dc", datacenter)]) or {}
+
+    def allowed(self, source: str, destination: str) -> bool:
+        self._wait_for_replay()
+        return bool(self._client.connect.intentions.check(source=source, destination=destination)["Allowed"])
+
+    def config_entries(self, kind: str) -> Sequence[Manifest]:
+        return self._client.config.list(kind) or []
+
+    @repeated
+    def write_config_entry(self, entry: Manifest, *, cas: int | None = None) -> bool:
+        # The library omits the number 0, which would replace an entry that was created in the meantime.
+        index = None if cas is None else str(cas)
+        return self._client.config.put(entry, cas=index) is not False
+
+    @repeated
+    def delete_config_entry(self, kind: str, name: str, *, cas: int | None = None) -> bool:
+        if cas is None:
+            return bool(self._client.config.delete(kind, name))
+        # The library's config.delete has no cas, and ignores the body that reports a conflict.
+        return self._request("delete", f"/v1/config/{kind}/{name}", params=[("cas", str(cas))]) is not False
+
+    def acl_replication(self) -> Manifest:
+        return self._client.acl.replication() or {}
+
+    def force_leave(self, member: str) -> None:
+        # The library's agent.force_leave can neither choose the WAN pool nor prune.
+        self._request("put", f"/v1/agent/force-leave/{member}", params=[("wan", ""), ("prune", "")])
+
+    def certificate(self) -> str:
+        return self._transport.read_certificate()
+
+    @repeated
+    def reload(self) -> None:
+        self._request("put", "/v1/agent/reload")  # not in the library
+
+    def policies(self) -> Mapping[str, Manifest]:
+        return {entry["Name"]: entry for entry in self._client.acl.policy.list()}
+
+    def policy_rules(self, names: Collection[str]) -> Mapping[str, str]:
+        # Read policies by ID, because Consul returns "ACL not found" for unknown names and unknown tokens.
+        known = {name: entry["ID"] for name, entry in self.policies().items() if name in names}
+        return {name: self._client.acl.policy.get(policy_id=known[name])["Rules"] for name in known}
+
+    @repeated
+    def write_policy(self, name: str, rules: str, description: str) -> None:
+        known = self.policies().get(name)
+        if known is None:
+            self._client.acl.policy.create(name=name, description=description, rules=rules)
+        elif self._client.acl.policy.get(policy_id=known["ID"])["Rules"] != rules:
+            self._client.acl.policy.update(policy_id=known["ID"], name=name, description=description, rules=rules)
+
+    @repeated
+    def delete_policy(self, name: str) -> None:
+        if known := self.policies().get(name):
+            self._client.acl.policy.delete(policy_id=known["ID"])
+
+    def token(self, secret: str) -> Manifest | None:
+        try:
+            return self._client.acl.tokens.self(token=secret) or {}
+        except (UnknownTokenError, ForbiddenError, NotFoundError):
+            return None
+
+    @repeated
+    def authorize(self, secret: str, rights: Sequence[tuple[str, str, str]]) -> Sequence[bool]:
+        body = [{"Resource": resource, "Segment": name, "Access": access} for resource, name, access in rights]
+        found = self._request("post", "/v1/internal/acl/authorize", body=body, token=secret)  # not in the library
+        return [bool(entry["Allow"]) for entry in found]
+
+    @repeated
+    def write_token(self, secret: str, accessor: str, body: Manifest) -> None:
+        known = self.token(secret)
+        whole = {"SecretID": secret, "AccessorID": known["AccessorID"] if known else accessor, **body}
+        if known:
+            self._client.acl.tokens.update(whole, accessor_id=whole["AccessorID"])
+        else:
+            self._client.acl.tokens.create(whole)
+
+    def tokens(self) -> Sequence[Manifest]:
+        return self._client.acl.tokens.list() or []
+
+    @repeated
+    def use_agent_token(self, secret: str) -> None:
+        self._request("put", "/v1/agent/token/agent", body={"Token": secret})  # not in the library
+
+    @repeated
+    def delete_token(self, accessor: str) -> None:
+        self._wait_for_replay()  # Consul reports success for a token that it has not replayed yet
+        with suppress(NotFoundError):
+            self._client.acl.tokens.delete(accessor_id=accessor)
+
+    @repeated
+    def delete_auth_method(self, name: str) -> None:
+        with suppress(NotFoundError):
+            self._client.acl.auth_method.delete(name)
+
+    def ca_roots(self) -> Manifest:
+        return self._client.connect.certificates.list() or {}
+
+    def has_mesh_ca(self) -> bool:
+        try:
+            return bool(self.ca_roots().get("Roots"))
+        except UnreachableError as error:
+            if NO_MESH_CA in error.text:
+                return False
+            raise
+
+    def transfer_leadership(self) -> None:
+        self._request("post", "/v1/operator/raft/transfer-leader")  # not in the library
+
+    def mesh_ca_settings(self) -> Manifest:
+        self._wait_for_replay()
+        return self._client.connect.certificates.current() or {}
+
+    def write_mesh_ca_settings(self, settings: Manifest) -> None:
+        # The library's certificates.put drops the setting ForceWithoutCrossSigning.
+        self._request("put", "/v1/connect/ca/configuration", body=settings)
+
+    def leaf(self, service: str) -> Manifest:
+        # The path in the library's leaf_certificates lacks /v1.
+        return self._request("get", f"/v1/agent/connect/ca/leaf/{service}") or {}
+
+    def gateways(self) -> Mapping[str, Sequence[Manifest]]:
+        return self._request("get", "/v1/internal/federation-states/mesh-gateways") or {}  # not in the library
+
+    def snapshot(self) -> spool.Content:
+        # The library's snapshot.get holds the whole snapshot in memory.
+        return self._transport.transfer_snapshot("GET", self._client.token)
+
+    def restore_snapshot(self, content: spool.Content) -> None:
+        # The library's snapshot.put has no timeout of its own, and a restore takes far longer than other requests.
+        self._transport.transfer_snapshot("PUT", self._client.token, content)
+
+    @repeated
+    def register(self, entry: Manifest) -> None:
+        self._client.catalog.register(**{REGISTER_ARGUMENTS[key]: value for key, value in entry.items()})
+
+    @repeated
+    def deregister_node(self, node: str, service_id: str = "") -> None:
+        self._client.catalog.deregister(node, service_id=service_id, dc=self._datacenter)
+
+    def _wait_for_replay(self) -> None:
+        """Wait until the leader has replayed its log, before a request that ignores the parameter ``consistent``."""
+        self.token(self._client.token)
+
+    def _request(
+        self,
+        method: str,
+        path: str,
+        *,
+        params: list[tuple[str, str]] | None = None,
+        body: Manifest | Sequence[Manifest] | None = None,
+        token: str | None = None,
+    ) -> Any:
+        """Send a request to a raw path, if the library's endpoint is missing or unsuitable.
+
+        ``path`` is not escaped yet. Return the parsed JSON, or None for an empty body.
+        """
+        headers = {"X-Consul-Token": token or self._client.token}
+        data = "" if body is None else json.dumps(body)
+        send = getattr(self._transport, method)
+        return send(_parse_body, path, params=params, data=data, headers=headers)
+
+
+def _parse_body(response: consul_base.Response) -> Any:
+    return json.loads(response.body) if response.body else None
+
+
+def _parse_member(entry: Manifest) -> Member:
+    return Member(
+        name=entry["Name"],
+        datacenter=entry["Tags"].get("dc", ""),
+        status=SERF_STATUS.get(entry["Status"], "none"),
+        address=entry["Addr"],
+        version=entry["Tags"].get("build", "").partition(":")[0],  # a commit follows the colon
+    )

@@ -1,0 +1,110 @@
+"""Convert errors of Consul servers, and of connections to them, to meshkit's errors."""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import urllib3
+from consul import base as consul_base
+
+from meshkit.base.errors import (
+    ElectionError,
+    ForbiddenError,
+    LostConnectionError,
+    MeshkitError,
+    NotFoundError,
+    RejectedError,
+    UnreachableError,
+)
+from meshkit.clusters.backends import connection_failure
+from meshkit.clusters.backends.tls_pools import HandshakeLostError
+
+UNKNOWN_TOKEN = ("ACL not found", "primary-dc-down")
+"""Parts of Consul's error messages for a token that has not been created or replicated yet."""
+
+BUSY = ("429 ", "503 ")
+"""The start of the library's messages for Consul's rate limits, and for servers that are unavailable."""
+
+NO_MESH_CA = "CA has not finished initializing"
+
+ELECTION = (
+    # agent/structs/errors.go and agent/consul/rpc.go in Consul 1.22
+    "No cluster leader",
+    "Not ready to serve consistent reads",
+    "Raft leader not found in server lookup mapping",
+    "please resubmit call for rechunking",
+    # api.go in hashicorp/raft. A leader returns these errors directly, without "rpc error".
+    "node is not the leader",
+    "leadership lost while committing log",
+    "leadership transfer in progress",
+)
+"""Parts of Consul's messages for errors during a change of the leader."""
+
+TEMPORARY = (
+    # agent/structs/errors.go and agent/pool/pool.go in Consul 1.22
+    "No path to datacenter",
+    "Remote DC has no server currently reachable",
+    "No known Consul servers",
+    "rpc error",
+    # The mesh CA after a start or an election.
+    NO_MESH_CA,
+    "CA is uninitialized",
+    # api.go in hashicorp/raft
+    "snapshot restored while committing log",
+    "timed out enqueuing operation",
+    "raft is already shutdown",
+)
+"""Parts of Consul's messages for other errors that can end by themselves."""
+
+
+class UnknownTokenError(UnreachableError):
+    """The ACL token does not exist yet. Callers that wait for Consul retry, as for an unreachable server."""
+
+
+@contextmanager
+def convert_errors(datacenter: str) -> Iterator[None]:
+    """Raise MeshkitError instead of the exceptions of python-consul2 and urllib3 in this ``with`` block."""
+    try:
+        yield
+    except consul_base.ACLPermissionDenied as error:
+        text = _get_message(error)
+        kind = UnknownTokenError if any(words in text for words in UNKNOWN_TOKEN) else ForbiddenError
+        raise kind(f"consul: {text}", scope=datacenter) from error
+    except consul_base.NotFound as error:
+        raise NotFoundError(f"consul: {_get_message(error)}", scope=datacenter) from error
+    except consul_base.ConsulException as error:
+        text = _get_message(error)
+        if any(words in text for words in ELECTION):
+            hint = "run the command again. If Consul elects no leader within a minute, find the reason: meshkit check"
+            raise ElectionError(f"consul: {text}", hint=hint, scope=datacenter) from error
+        if str(error).startswith(BUSY) or any(words in text for words in TEMPORARY):
+            raise UnreachableError(f"consul: {text}", scope=datacenter) from error
+        raise RejectedError(text, scope=datacenter) from error
+    except (urllib3.exceptions.HTTPError, OSError) as error:
+        raise _create_transport_error(datacenter, error) from error
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise MeshkitError(
+            "invalid response from the Consul server", detail=type(error).__name__, scope=datacenter
+        ) from error
+
+
+def _create_transport_error(datacenter: str, error: Exception) -> UnreachableError:
+    cause = error.args[0] if error.args else None
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        text = f"can't verify the Consul server's certificate: {cause.verify_message}"
+        return UnreachableError(text, scope=datacenter)
+    text = "the Consul server did not respond"
+    if not connection_failure.is_lost(error):
+        return UnreachableError(text, detail=connection_failure.describe(error), scope=datacenter)
+    lost = LostConnectionError(text, detail=connection_failure.describe(error), scope=datacenter)
+    lost.was_sent = not isinstance(error, HandshakeLostError)
+    return lost
+
+
+def _get_message(error: Exception) -> str:
+    """Return the server's message in one line, without the status code that the library adds."""
+    text = " ".join(line.strip().removeprefix("* ") for line in str(error).strip().splitlines())
+    head, _, rest = text.partition(" ")
+    return rest if head.isdigit() else text

@@ -1,0 +1,168 @@
+"""Make several calls at the same time, so that an unreachable cluster doesn't delay requests to other clusters.
+
+The calls run in daemon threads. So a server that hangs doesn't delay the end of a command that has already printed its
+result.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from contextvars import copy_context
+from functools import partial
+from time import monotonic
+from typing import Any, TypeVar
+
+from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
+from meshkit.base.process.threads import report_unraised
+
+K = TypeVar("K", bound=Hashable)
+A = TypeVar("A")
+T = TypeVar("T")
+Call = Callable[[], Any]
+POLL_S = 0.5
+MAX_CALLS = 56
+"""Default limit of simultaneous calls. With more, requests wait so long for the CPU that they time out."""
+
+PER_SERVER = 8
+"""The limit of simultaneous calls to one server, each of which needs a connection."""
+
+
+class NoResponseError(UnreachableError, DeadlineError):
+    """A call did not end before the deadline."""
+
+
+def call_all(
+    calls: Mapping[K, Call | Sequence[Call]],
+    timeout_s: float | None = None,
+    *,
+    cancel: Call | None = None,
+    limit: int = MAX_CALLS,
+) -> tuple[dict[K, Any], dict[K, MeshkitError]]:
+    """Start the calls in order, ``limit`` at a time, and return the results and errors.
+
+    After ``timeout_s``, a call no longer counts toward the limit. If it outlasts the others, it gets a NoResponseError.
+    A call can be a sequence of alternatives, such as the same request to several servers. Then the first alternative in
+    the sequence that succeeds provides the result. Exceptions other than MeshkitError are raised. If ``cancel`` is
+    given, it is called after Ctrl-C to end the calls early, and exceptions are raised only after all calls have ended.
+    """
+    running = {key: _RunningCall((call,) if callable(call) else call) for key, call in calls.items()}
+    changed = threading.Condition()
+    try:
+        with changed:
+            _run_calls(deque(running.values()), changed, math.inf if timeout_s is None else timeout_s, limit)
+            results = {key: call.get_result() for key, call in running.items() if call.results}
+            errors = {key: call.get_error(timeout_s) for key, call in running.items() if not call.results}
+    except BaseException as error:
+        if cancel:
+            if isinstance(error, KeyboardInterrupt):
+                cancel()
+            for thread in (thread for call in running.values() for thread in call.threads):
+                while thread.is_alive():
+                    thread.join(POLL_S)
+        raise
+    finally:
+        with changed:
+            for call in running.values():
+                call.abandon()
+    return results, errors
+
+
+def call_each(work: Callable[[A], T], items: Iterable[A], *, limit: int = MAX_CALLS) -> list[T]:
+    """Call ``work`` for all items like ``call_all``. Return the results in order, or raise the first error."""
+    results, errors = call_all({number: partial(work, item) for number, item in enumerate(items)}, limit=limit)
+    for error in errors.values():
+        raise error
+    return list(results.values())
+
+
+def write_each(work: Callable[[A], object], items: Iterable[A]) -> None:
+    """Make independent writes to one server like ``call_each``. Also after Ctrl-C, no write outlasts this call."""
+    calls = {number: partial(work, item) for number, item in enumerate(items)}
+    for error in call_all(calls, cancel=lambda: None, limit=PER_SERVER)[1].values():
+        raise error
+
+
+def call_together(*calls: Call) -> list[Any]:
+    """Make different calls like ``call_each``."""
+    return call_each(lambda call: call(), calls)
+
+
+def _run_calls(waiting: deque[_RunningCall], changed: threading.Condition, timeout_s: float, limit: int) -> None:
+    """Start the calls and wait for them. The caller holds the lock of ``changed``."""
+    deadlines: dict[_RunningCall, float] = {}
+    while waiting or deadlines:
+        while waiting and len(deadlines) < limit:
+            call = waiting.popleft()
+            call.start(changed)
+            deadlines[call] = monotonic() + timeout_s
+        # Wait in short steps, because Ctrl-C does not interrupt a wait if another thread receives the signal.
+        changed.wait(min(min(deadlines.values()) - monotonic(), POLL_S))
+        for call, deadline in list(deadlines.items()):
+            call.raise_bug()
+            if call.has_ended or monotonic() >= deadline:
+                del deadlines[call]
+
+
+class _RunningCall:
+    """The alternatives of a call. ``results`` and ``errors`` contain the alternatives' outcomes by index."""
+
+    def __init__(self, alternatives: Sequence[Call]) -> None:
+        self.alternatives = alternatives
+        self.results: dict[int, Any] = {}
+        self.errors: dict[int, MeshkitError] = {}
+        self.threads: list[threading.Thread] = []
+        self._bugs: list[BaseException] = []
+        self._is_abandoned = False
+
+    def start(self, changed: threading.Condition) -> None:
+        """Start a thread for each alternative, with the caller's context variables."""
+        for number in range(len(self.alternatives)):
+            arguments = (self._run, number, changed)
+            self.threads.append(threading.Thread(target=copy_context().run, args=arguments, name="call", daemon=True))
+            self.threads[-1].start()
+
+    def _run(self, number: int, changed: threading.Condition) -> None:
+        results = {}
+        errors = {}
+        bug = None
+        try:
+            results[number] = self.alternatives[number]()
+        except MeshkitError as error:
+            errors[number] = error
+        except BaseException as error:  # noqa: BLE001 - raise_bug raises it
+            bug = error
+        with changed:
+            self.results |= results
+            self.errors |= errors
+            self._bugs += [bug] if bug else []
+            if self._is_abandoned:
+                self.abandon()
+            changed.notify()
+
+    @property
+    def has_ended(self) -> bool:
+        """Return whether the call's result is final, even if some alternatives are still running."""
+        remaining = (number for number in range(len(self.alternatives)) if number not in self.errors)
+        return next((number in self.results for number in remaining), True)
+
+    def raise_bug(self) -> None:
+        """Raise the exception of an alternative that failed with an exception other than MeshkitError."""
+        if self._bugs:
+            raise self._bugs.pop(0)
+
+    def abandon(self) -> None:
+        """Report the bugs that the caller will not receive, now and when they happen. The caller holds the lock."""
+        self._is_abandoned = True
+        while self._bugs:
+            report_unraised(self._bugs.pop(0))
+
+    def get_result(self) -> Any:
+        return self.results[min(self.results)]
+
+    def get_error(self, timeout_s: float | None) -> MeshkitError:
+        if self.errors:
+            return self.errors[min(self.errors)]
+        return NoResponseError(f"no response within {round(timeout_s or 0, 1):g} s")

@@ -1,0 +1,150 @@
+"""Call several clusters at the same time, and wait for conditions in them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, ClassVar, Generic, TypeVar
+
+from meshkit.base.errors import CombinedError, DeadlineError, MeshkitError, UnreachableError
+from meshkit.base.events import Observer, Progress
+from meshkit.base.model.deletions import Approvals
+from meshkit.clusters.backends.base.clock import Clock
+from meshkit.clusters.backends.base.helm import Helm
+from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.background_installs import BackgroundInstalls
+from meshkit.clusters.cluster import Cluster
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.clusters.pod_problems import PLAIN_PODS, PodRules
+from meshkit.clusters.pods import PodWatcher
+from meshkit.clusters.wrappers.composition import GuardedHelms, GuardedKubes, Guards
+
+# Shortest and longest pause between two checks of a condition, in seconds.
+POLL_S = 0.25
+MAX_POLL_S = 2.0
+
+POLL_SHARE = 0.05
+"""Pause as a share of the time already waited. Long waits would otherwise send thousands of requests."""
+
+SLOW_WAIT_S = 10.0
+
+T = TypeVar("T")
+C = TypeVar("C", bound=Cluster)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Session(Generic[C]):
+    """The clusters of an operation, and their clients by name. ``helm`` creates clients on first use.
+
+    The clients refuse to delete data that ``approvals`` lacks.
+    """
+
+    noun: ClassVar[str] = "clusters"
+    """The word for the clusters in messages."""
+
+    clusters: tuple[C, ...]
+    kube: Mapping[str, Kube]
+    helm: Callable[[str], Helm]
+    clock: Clock
+    observe: Observer
+    timeout_s: float
+    pod_rules: PodRules = PLAIN_PODS
+    installs: BackgroundInstalls = field(default_factory=BackgroundInstalls, compare=False)
+    approvals: Approvals = field(default_factory=Approvals, compare=False)
+    """The deletions that this run's plans have named."""
+    canary: str = ""
+    """The cluster that a rollout changes first."""
+    leader: str = ""
+    """The cluster that a rollout changes next, also on its own."""
+    parallel: int = 1
+    """How many of the other clusters a rollout changes at the same time."""
+    watched: Mapping[str, str] = field(default_factory=dict)
+    """Label selectors by cluster. Each wait watches these pods instead of its own."""
+    interrupt: Callable[[], None] = field(default=lambda: None, compare=False)
+    """Raise MeshkitError if waiting can't help. Each wait calls it after it has lasted for SLOW_WAIT_S."""
+
+    def __post_init__(self) -> None:
+        guards = Guards(approvals=self.approvals)
+        object.__setattr__(self, "kube", GuardedKubes(self.kube, guards))
+        object.__setattr__(self, "helm", GuardedHelms(self.helm, self.kube, guards))
+
+    def get_cluster(self, name: str) -> C:
+        """Return a cluster whose name is known to be valid."""
+        return next(cluster for cluster in self.clusters if cluster.name == name)
+
+    def each(self, work: Callable[[C], T], clusters: Iterable[C] | None = None) -> dict[str, T]:
+        """Call ``work`` for these clusters (default: all) at the same time. Return the results by name.
+
+        If a call fails, the remaining calls still run. Then raise its error, or a CombinedError for several errors.
+        At most ``MAX_CALLS`` run at once, so a call may wait only for the calls of earlier clusters.
+        """
+        results, errors = self.try_each(work, clusters)
+        self.raise_errors(errors, len(results) + len(errors))
+        return results
+
+    def try_each(
+        self, work: Callable[[C], T], clusters: Iterable[C] | None = None
+    ) -> tuple[dict[str, T], dict[str, MeshkitError]]:
+        """Call ``work`` like ``each``, but return the errors by name."""
+        chosen = self.clusters if clusters is None else clusters
+        return call_all({cluster.name: partial(work, cluster) for cluster in chosen}, cancel=self._cancel)
+
+    def raise_errors(self, errors: Mapping[str, MeshkitError], total: int) -> None:
+        """Raise the errors of calls to ``total`` clusters as one error. Do nothing if there are no errors."""
+        if len({error.message for error in errors.values()}) == 1:
+            raise next(iter(errors.values()))
+        if errors:
+            raise CombinedError(f"{len(errors)} of {total} {self.noun} failed", tuple(errors.values()))
+
+    def wait(  # noqa: PLR0913 - what to wait for, and how to report it
+        self,
+        task: str,
+        scope: str,
+        pending: Callable[[], str],
+        *,
+        timeout_s: float | None = None,
+        hint: str = "",
+        pods: Mapping[str, str] | None = None,
+        watchers: Sequence[PodWatcher] = (),
+    ) -> None:
+        """Wait until ``pending`` returns an empty string instead of a text about what is missing.
+
+        Retry after an UnreachableError. ``pods`` are label selectors by cluster. If one of these pods can't start,
+        report the reason, and raise PodError when waiting can't help. ``watchers`` watch more pods.
+        """
+        limit = self.timeout_s if timeout_s is None else timeout_s
+        begin = self.clock.monotonic()
+        watchers = [*watchers, *(self._watch(*each) for each in {**(pods or {}), **self.watched}.items())]
+        while True:
+            for name in pods or ():
+                self.installs.is_running(name)  # raises helm's error
+            try:
+                reason = pending()
+            except UnreachableError as error:
+                reason = error.text
+            if not reason:
+                return
+            reason = next(filter(None, [watcher.find_problem() for watcher in watchers]), reason)
+            waited_s = self.clock.monotonic() - begin
+            if waited_s >= SLOW_WAIT_S:
+                self.interrupt()
+            if waited_s >= limit:
+                detail = "\n".join(filter(None, (watcher.describe() for watcher in watchers)))
+                hint = hint or next((watcher.hint for watcher in watchers), "")
+                raise DeadlineError(f"timed out after {limit:g} s: {reason}", hint=hint, detail=detail, scope=scope)
+            self.observe(Progress(task, reason, scope))
+            self.clock.sleep(max(POLL_S, min(POLL_SHARE * waited_s, MAX_POLL_S, limit - waited_s)))
+
+    def _cancel(self) -> None:
+        self.clock.cancel()
+        self.installs.stop()
+
+    def _watch(self, name: str, selector: str) -> PodWatcher:
+        return PodWatcher(
+            self.kube[name], self.get_cluster(name), selector, self.clock, self.observe, rules=self.pod_rules
+        )
+
+
+AnySession = Session[Any]
+"""A session of plain clusters, or the ``Context`` of a federation."""

@@ -1,0 +1,1 @@
+"""Find out whether traffic works, and why it fails."""

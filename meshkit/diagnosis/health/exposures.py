@@ -1,0 +1,120 @@
+"""Check the paths of all exposures with the causes of ``meshkit trace``."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import partial
+
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.federation_state import Verdict
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.diagnosis.health.observation import Observation
+from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
+from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
+from meshkit.mesh.checks.check import Check, Violation
+from meshkit.services.exports.pod.documents import Problem as ExportProblem
+from meshkit.services.exports.pod.documents import State
+from meshkit.services.exports.pod.plans import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES
+
+CATEGORY = "exposures"
+EXPORT_PROBLEM = "export_problem"
+DEEP = "list the causes and their fixes: meshkit check --deep"
+OF_PROXIES = frozenset(cause.code for cause in PROXY_CAUSES)
+OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity != "note") - OF_PROXIES
+
+
+def _find_violations(codes: Collection[str], observation: Observation) -> Iterator[Violation]:
+    summary = observation.exposed
+    for issue in summary.issues:
+        if issue.code in codes:
+            first, *others = sorted({summary.exposures[path] for path in issue.paths})
+            yield Violation(
+                issue.datacenter,
+                issue.text,
+                hint=issue.fix,
+                verdict="warn" if issue.severity == "warning" else "fail",
+                code=issue.code,
+                subject=f"{first} and {len(others)} more" if others else first,
+            )
+    for name, why in summary.unavailable.items():
+        hint = "first fix the failed checks above, or your access to the namespaces"
+        yield Violation("", f"could not check {name}: {why}", hint=hint, verdict="skip", code="exposure_unavailable")
+
+
+def _find_export_problems(observation: Observation) -> Iterator[Violation]:
+    reading = observation.exposed.exports
+    for dc in observation.datacenters:
+        if error := reading.errors.get(dc.name):
+            text = f"could not check the exports of {dc.name}: {error.text}"
+            yield Violation(dc.name, text, hint=error.hint, verdict="skip")
+        for each in reading.states.get(dc.name, State()).problems:
+            verdict: Verdict = "fail" if each.is_error else "warn"
+            text = f"{each.text} ({dc.name}/{each.export})"
+            yield Violation(
+                dc.name, text, hint=_create_export_hint(dc.context, each), verdict=verdict, subject=each.export
+            )
+
+
+def _create_export_hint(context: str, problem: ExportProblem) -> str:
+    namespace, _, name = problem.export.partition("/")
+    command = kubectl(context, namespace)
+    if namespace == SHARED_NAMESPACE:
+        return f"first fix the other problems, then read the log: {command} logs deployment/{CONTROLLER}"
+    if problem.reason == NO_ROOM:
+        return "let teams export fewer ports or pods; list the exports: meshkit expose list"
+    if problem.reason == TOO_MANY_RANGES:
+        return "list the exports: meshkit expose list"
+    if problem.reason == IMPORT_FAILED:
+        return f"remove this obstacle, and wait for the import: {command} get serviceimports"
+    return f"correct the export or its Service: {command} describe serviceexport {name}"
+
+
+def _has_exports(observation: Observation) -> bool:
+    return bool(observation.exposed.exports.states or observation.exposed.exports.errors)
+
+
+def _has_exposures(observation: Observation) -> bool:
+    return bool(observation.exposed.exposures or observation.exposed.unavailable)
+
+
+CHECKS = (
+    Check[Observation](
+        code="exposure_proxies_unhealthy",
+        category=CATEGORY,
+        fact="the proxies of exposed Services are ready and up to date",
+        hint=DEEP,
+        find_violations=partial(_find_violations, OF_PROXIES),
+        needs="nothing",
+        codes=OF_PROXIES,
+        applies=_has_exposures,
+    ),
+    Check[Observation](
+        code="exposure_unavailable",
+        category=CATEGORY,
+        fact="callers can use each datacenter of their exposed Services",
+        hint=DEEP,
+        find_violations=partial(_find_violations, OF_PATHS),
+        needs="nothing",
+        codes=OF_PATHS,
+        applies=_has_exposures,
+    ),
+    Check[Observation](
+        code=EXPORT_PROBLEM,
+        category=CATEGORY,
+        fact="all ServiceExports are valid, agree with each other and reach all clusters",
+        hint="list the exports and their problems: meshkit expose list",
+        find_violations=_find_export_problems,
+        needs="nothing",
+        applies=_has_exports,
+    ),
+    Check[Observation](
+        code=NOT_ISOLATED,
+        category=CATEGORY,
+        fact=ISOLATED,
+        hint="turn on the cluster's enforcement of NetworkPolicies, then test again: meshkit expose verify",
+        find_violations=partial(_find_violations, {NOT_ISOLATED}),
+        needs="nothing",
+        on_failure="warn",
+        applies=_has_exposures,
+    ),
+)

@@ -1,0 +1,40 @@
+"""Define the data that checks evaluate."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation_state import FederationState
+from meshkit.deploy.outcomes import ReleaseStatus
+from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.probes.nodes.node_report import NodeReport
+
+
+@dataclass(frozen=True)
+class Unreadable:
+    """Why a cluster's data could not be read. ``since`` is in Unix seconds, or 0 if it is unknown."""
+
+    text: str
+    hint: str = ""
+    since: float = 0.0
+
+    @classmethod
+    def from_error(cls, error: MeshkitError) -> Unreadable:
+        """Return the reason for an error."""
+        return cls(error.text, error.hint)
+
+
+@dataclass(frozen=True)
+class Observation(FederationState):
+    """The state of the datacenters, and everything else that checks need. Plain clusters have no ``federation``."""
+
+    exposed: ExposureSummary = field(default_factory=ExposureSummary)
+    schedules: Mapping[str, AgentResults | Unreadable] = field(default_factory=dict)
+    node_schedules: Mapping[str, NodeReport | Unreadable] = field(default_factory=dict)
+    """The last results of the clusters that have scheduled probes, and of those that also probe from nodes."""
+    releases: Sequence[ReleaseStatus] = ()
+    selection: str = ""
+    """The options that select plain clusters in commands."""

@@ -1,0 +1,141 @@
+"""Read everything that checks evaluate, all at the same time. Errors become part of the observation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+
+from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.federation_state import DatacenterState, FederationState
+from meshkit.clusters.cluster import Cluster, PlainCluster
+from meshkit.clusters.concurrent_calls import call_each, call_together
+from meshkit.clusters.session import AnySession
+from meshkit.deploy import release_status
+from meshkit.deploy.release_status import Sighting
+from meshkit.diagnosis.health import gateway_limits, paths
+from meshkit.diagnosis.health.observation import Observation, Unreadable
+from meshkit.diagnosis.health.paths import AgentResults
+from meshkit.diagnosis.trace.exposed.collect import gather
+from meshkit.mesh.federation import drift, observe, placement
+from meshkit.mesh.federation.context import Context
+from meshkit.probes.control import schedules, sources
+from meshkit.probes.node_control import node_schedules
+from meshkit.probes.nodes import node_report
+from meshkit.probes.nodes.node_report import NodeReport
+
+
+@dataclass(frozen=True)
+class Workloads:
+    """What a cluster's schedule and releases report. None means that no such probes are scheduled."""
+
+    schedule: AgentResults | Unreadable | None = None
+    node_schedule: NodeReport | Unreadable | None = None
+    releases: Iterable[Sighting] | None = None
+    """The releases, or None if they can't be listed."""
+
+
+def read_federation(context: Context, *, deep: bool = False) -> Observation:
+    """Return the observation of a federation. ``deep`` also opens connections to the exposed applications."""
+    state, refusals, exposed, workloads = call_together(
+        partial(_read_state, context),
+        partial(gateway_limits.read_all, context),
+        partial(gather.examine_exposures, context, deep=deep),
+        partial(_read_all_workloads, context),
+    )
+    datacenters = tuple(gateway_limits.add(dc, refusals[dc.name]) for dc in state.datacenters)
+    return replace(combine(replace(state, datacenters=datacenters), workloads), exposed=exposed)
+
+
+def read_plain(
+    session: AnySession, clusters: Iterable[Cluster], errors: Mapping[str, MeshkitError], selection: str
+) -> Observation:
+    """Return the observation of clusters without a federation. The session lacks those in ``errors``."""
+    found, failed = session.try_each(partial(read_plain_state, session))
+    reasons = {name: error.message for name, error in {**errors, **failed}.items()}
+    states = tuple(
+        found.get(each.name)
+        or DatacenterState(each.name, each.context, primary=False, namespace=each.namespace, error=reasons[each.name])
+        for each in clusters
+    )
+    state = FederationState(federation="", seen_at=session.clock.now(), datacenters=states, links=())
+    return replace(combine(state, _read_all_workloads(session)), selection=selection)
+
+
+def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Observation:
+    """Return an observation without exposures, from the workloads by cluster."""
+    releases = {name: each.releases for name, each in workloads.items() if each.releases is not None}
+    return Observation(
+        **vars(state),
+        schedules={name: each.schedule for name, each in workloads.items() if each.schedule},
+        node_schedules={name: each.node_schedule for name, each in workloads.items() if each.node_schedule},
+        releases=release_status.summarize(releases),
+    )
+
+
+def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
+    """Return the state of one datacenter without its drift. Raise MeshkitError if its cluster can't be read."""
+    state = gateway_limits.add(observe.read_datacenter(context, dc, neighbor), gateway_limits.read(context, dc))
+    alone = FederationState(
+        federation=context.federation.name, seen_at=context.clock.now(), datacenters=(state,), links=()
+    )
+    return placement.add(context, alone).datacenters[0]
+
+
+def read_plain_state(session: AnySession, cluster: Cluster) -> DatacenterState:
+    """Return the state of a cluster without a federation."""
+    return DatacenterState(
+        cluster.name,
+        cluster.context,
+        primary=False,
+        namespace=cluster.namespace,
+        version=session.kube[cluster.name].version(),
+        platform=cluster.platform,
+    )
+
+
+def read_releases(session: AnySession, cluster: Cluster) -> list[Sighting]:
+    """Return a cluster's releases. A user of plain clusters may have rights to only one namespace."""
+    kube = session.kube[cluster.name]
+    try:
+        return release_status.read_sightings(kube)
+    except ForbiddenError:
+        if not isinstance(cluster, PlainCluster):  # Consul's namespace has no releases
+            raise
+        return release_status.read_sightings(kube, cluster.namespace)
+
+
+def has_schedule(session: AnySession, cluster: Cluster) -> bool:
+    """Return whether probes are scheduled in a cluster."""
+    return schedules.read_config_map(session, cluster) is not None
+
+
+def _read_state(context: Context) -> FederationState:
+    return placement.add(context, observe.observe(context, drift.create_finder(context)))
+
+
+def _read_all_workloads(session: AnySession) -> dict[str, Workloads]:
+    found = call_each(partial(_read_workloads, session), session.clusters)
+    return {cluster.name: each for cluster, each in zip(session.clusters, found, strict=True)}
+
+
+def _read_workloads(session: AnySession, cluster: Cluster) -> Workloads:
+    try:
+        found = _read_schedule(session, cluster) if has_schedule(session, cluster) else Workloads()
+    except MeshkitError as error:
+        return Workloads(Unreadable.from_error(error))
+    with suppress(MeshkitError):  # releases cause only warnings, and listing them needs rights in all namespaces
+        found = replace(found, releases=read_releases(session, cluster))
+    return found
+
+
+def _read_schedule(session: AnySession, cluster: Cluster) -> Workloads:
+    ask = partial(sources.read_page, session, cluster, pod=sources.find_agent_pod(session, cluster))
+    results = paths.read_results(cluster.name, ask, session.clock.now().timestamp())
+    try:
+        nodes = node_schedules.read_results(session, cluster)
+    except MeshkitError as error:
+        return Workloads(results, Unreadable.from_error(error))
+    return Workloads(results, node_report.create_report([nodes], nodes.by) if nodes else None)

@@ -1,0 +1,42 @@
+"""Check that the last rollout of each release has reached all of its clusters."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from meshkit.deploy.outcomes import RUNNING
+from meshkit.diagnosis.health.observation import Observation
+from meshkit.mesh.checks.check import Check, Violation
+
+
+def _find_incomplete(observation: Observation) -> Iterator[Violation]:
+    by_release = defaultdict(list)
+    for each in observation.releases:
+        by_release[f"{each.namespace}/{each.name}"].append(each)
+    for title, statuses in by_release.items():
+        faulty = [each for each in statuses if not each.healthy]
+        if faulty and all(each.state != RUNNING for each in statuses):
+            first, *others = sorted(faulty, key=lambda each: each.state == "behind")
+            noun = "cluster" if len(others) == 1 else "clusters"
+            more = f"; not up to date in {len(others)} other {noun}" if others else ""
+            yield Violation(
+                first.cluster,
+                f"{first.state} in {first.cluster}: {first.detail}{more}",
+                hint=f"show the state in each cluster: meshkit deploy status {first.name} -n {first.namespace}",
+                subject=title,
+            )
+
+
+CHECKS = (
+    Check[Observation](
+        code="release_incomplete",
+        category="releases",
+        fact="the last rollout of each release has reached all of its clusters",
+        hint="show the state in each cluster: meshkit deploy status",
+        find_violations=_find_incomplete,
+        needs="nothing",
+        on_failure="warn",
+        applies=lambda observation: bool(observation.releases),
+    ),
+)

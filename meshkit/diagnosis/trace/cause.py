@@ -1,0 +1,153 @@
+"""Define causes. A cause is a problem that can break a path, with its detection and its fix."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Generic, Literal, TypeVar
+
+from meshkit.base.kubernetes import kubectl
+from meshkit.diagnosis.trace.hops import DESCRIPTIONS, Hop
+
+E = TypeVar("E")
+Severity = Literal["error", "suspected", "warning", "note"]
+SEVERITIES: dict[Severity, str] = {
+    "error": "error (breaks the path)",
+    "suspected": "suspected (may break the path; explains a failure only if no cause with severity error was found)",
+    "warning": "warning (degrades the path, or will break it later)",
+    "note": "note (does not affect the path)",
+}
+
+AT_DESTINATION: frozenset[Hop] = frozenset({"destination gateway", "destination sidecar", "service"})
+
+SERVER_LOGS = "logs -l component=server --prefix --tail=-1"
+"""Arguments of kubectl for the whole logs of all servers. Only the leader logs replication and the signing of CAs."""
+
+SHELL_WORDS = frozenset({"source", "destination", "service", "address", "id", "node", "name", "kind"})
+"""Placeholders whose values come from clusters and can contain any character, so that commands need them quoted."""
+
+PAGE_NAMES = {
+    "consul": "meshkit consul --datacenter DATACENTER --",
+    "kubectl": kubectl("CONTEXT", "NAMESPACE"),
+    "kubectl_all": kubectl("CONTEXT"),
+    "kubectl_origin": kubectl("CONTEXT", "NAMESPACE"),
+    "expose": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
+    "restore": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
+    "removal": "meshkit expose delete NAME --to CLUSTER/NAMESPACE",
+    "application": "service/SERVICE",
+    "server_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} {SERVER_LOGS}",
+    "describe_pod": f"{kubectl('CONTEXT', 'NAMESPACE')} describe pod POD",
+    "pod_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} logs POD --all-containers --tail 50",
+}
+"""Values that replace the placeholders in the output of ``meshkit explain``, which runs without a trace."""
+
+
+@dataclass(frozen=True)
+class Detection:
+    """One place where a cause was detected. ``hop``, ``severity`` and ``fix`` override the cause's values.
+
+    ``names`` are values for the placeholders in the fix.
+    """
+
+    text: str
+    datacenter: str = ""
+    hop: Hop | None = None
+    names: Mapping[str, str] = field(default_factory=dict)
+    severity: Severity | None = None
+    fix: str = ""
+
+
+Detections = Iterator[Detection]
+
+
+@dataclass(frozen=True)
+class Cause(Generic[E]):
+    """A problem that can break a path. ``symptom`` is its effect, and ``evidence`` is how a trace detects it.
+
+    ``fix`` may contain placeholders: those of its kind of path, ``Detection.names`` and ``PAGE_NAMES``.
+    """
+
+    code: str
+    hop: Hop
+    fact: str
+    symptom: str
+    evidence: str
+    fix: str
+    detect: Callable[[E], Iterable[Detection]]
+    severity: Severity = "error"
+
+
+class Causes(list[Cause[E]]):
+    """Causes that read the same type of evidence, in the order of their definitions. Earlier causes take precedence.
+
+    ``hop`` is the hop of all causes that name no other one.
+    """
+
+    def __init__(self, hop: Hop) -> None:
+        super().__init__()
+        self._hop = hop
+
+    def add(  # noqa: PLR0913 - the fields of a cause
+        self,
+        code: str,
+        fact: str,
+        *,
+        hop: Hop | None = None,
+        symptom: str,
+        evidence: str,
+        fix: str,
+        severity: Severity = "error",
+    ) -> Callable[[Callable[[E], Detections]], Callable[[E], Detections]]:
+        """Return a decorator that adds a cause with the decorated function as its detection."""
+
+        def decorate(detect: Callable[[E], Detections]) -> Callable[[E], Detections]:
+            cause = Cause(
+                code,
+                hop=hop or self._hop,
+                fact=fact,
+                symptom=symptom,
+                evidence=evidence,
+                fix=fix,
+                detect=detect,
+                severity=severity,
+            )
+            self.append(cause)
+            return detect
+
+        return decorate
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A cause that was detected on a path. Commands in ``fix`` can be pasted."""
+
+    code: str
+    hop: Hop
+    datacenter: str
+    fact: str
+    text: str
+    fix: str
+    severity: Severity
+
+
+def fill_placeholders(fix: str, names: Mapping[str, str]) -> str:
+    """Replace placeholders such as ``{kubectl}``. A placeholder without a value becomes its name in capitals."""
+    quoted = {name: shlex.quote(value) if name in SHELL_WORDS else value for name, value in names.items()}
+    return re.sub(r"\{([a-z_]+)\}", lambda match: quoted.get(match[1], match[1].upper()), fix)
+
+
+def render_page(cause: Cause[Any], hops: Mapping[Hop, str] = DESCRIPTIONS) -> str:
+    """Return the text that ``meshkit explain`` prints about a cause."""
+    return "\n".join(
+        (
+            f"{cause.code}: {cause.fact}",
+            "",
+            f"  hop:      {cause.hop}: {hops[cause.hop]}",
+            f"  severity: {SEVERITIES[cause.severity]}",
+            f"  symptom:  {cause.symptom}",
+            f"  evidence: {cause.evidence}",
+            f"  fix:      {fill_placeholders(cause.fix, PAGE_NAMES)}",
+        )
+    )

@@ -1,0 +1,293 @@
+"""Detect problems between the destination's proxies and the exposed application."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.shared_exposure import is_controller
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
+from meshkit.diagnosis.trace.exposed.causes.route import HEAL
+from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
+from meshkit.services.expose import avoided_pods
+from meshkit.services.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
+
+RESET = "destination upstream_reset_before_response_started"
+READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"
+READ_HOST_LOG = "read the application's log on its host"
+
+CAUSES = Causes[ExposedEvidence]("service")
+
+
+def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
+    """Return why connections to the application fail, by address.
+
+    Without test connections, use the request, or else the proxies' own tests. These also count if they have
+    caused a failover, because the test connections come from only one proxy.
+    """
+    if evidence.connections and not (evidence.is_accepting and evidence.is_elsewhere):
+        return {at: why for at, why in evidence.connections.items() if why != CONNECTED and not why.startswith(REFUSAL)}
+    path = evidence.path
+    reasons = [each.get("failure", "") for each in evidence.reports]
+    if evidence.answer and evidence.receivers == [path.server.datacenter]:
+        words = {"Connection_refused": REFUSED, "connection_timeout": TIMED_OUT}
+        reasons = [reason for word, reason in words.items() if _is_reset(evidence, word)]
+    reason = next((each for each in reasons if each), "")
+    return {f"{path.host or path.exposure.service}:{path.port.port}": reason} if reason else {}
+
+
+def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detections:
+    path = evidence.path
+    failures = {at: why for at, why in _find_failures(evidence).items() if (why == REFUSED) == is_refused}
+    found = [f"{at} ({why})" for at, why in failures.items()]
+    if not (found or is_refused or evidence.connections) and NO_HOST in evidence.states:
+        found = [f"{path.host}:{path.port.port}"]
+    if found:
+        text = f"the proxies in {path.server} can't connect to {', '.join(found)}"
+        if evidence.is_elsewhere:
+            text += f"; callers use {' and '.join(evidence.receivers)}"
+        fix = _get_host_fix(next(iter(failures.values()), "")) if path.host else ""
+        if path.exposure.is_shared and not is_refused:
+            fix = f"let NetworkPolicies admit namespace {path.server.namespace}: {{kubectl}} describe networkpolicies"
+        yield Detection(text + evidence.describe_affected(failures, evidence.connections), fix=fix)
+
+
+def _get_host_fix(failure: str) -> str:
+    if failure == REFUSED:
+        return "let the host accept connections on this port"
+    if failure == TIMED_OUT:
+        return "let the firewalls in front of the host admit the cluster"
+    if "name" in failure.lower():  # the errors of getaddrinfo(3)
+        return "correct the host's name, so that the cluster's DNS resolves it"
+    return "check the host's name and port, and that its firewall admits the cluster"
+
+
+def _is_reset(evidence: ExposedEvidence, reason: str) -> bool:
+    return not evidence.is_elsewhere and evidence.error.startswith(RESET) and reason in evidence.error
+
+
+def _describe_application(evidence: ExposedEvidence) -> str:
+    path = evidence.path
+    return f"{path.host or path.exposure.service} in {' or '.join(evidence.receivers) or path.server.datacenter}"
+
+
+def _create_detection(evidence: ExposedEvidence, text: str) -> Detection:
+    fix = READ_HOST_LOG if evidence.path.host else ""
+    affected = evidence.describe_affected(evidence.failed_directly, evidence.direct)
+    return Detection(f"{_describe_application(evidence)} {text}{affected}", fix=fix)
+
+
+@CAUSES.add(
+    "jwt_keys_missing",
+    "the proxies have no keys to verify JWTs",
+    hop="destination sidecar",
+    symptom="all requests are rejected, or go to another datacenter",
+    evidence="the destination's proxies report that they could not read the issuer's keys",
+    fix=f"check that the cluster reaches the issuer, or pass the keys with --jwt-keys. Read the error: {LOGS}",
+)
+def _detect_no_keys(evidence: ExposedEvidence) -> Detections:
+    if NO_KEYS in evidence.states and (jwt := evidence.path.exposure.jwt):
+        yield Detection(f"the proxies in {evidence.path.server} can't read the keys of {jwt.issuer}")
+
+
+@CAUSES.add(
+    "application_no_pods",
+    "the exposed Service has no ready pods",
+    symptom="requests get HTTP status 503, or go to another datacenter",
+    evidence="the Service's EndpointSlices have no ready address for the port",
+    fix="start the pods, or correct the Service's selector: {kubectl} get services,pods -o wide --show-labels",
+)
+def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
+    side = evidence.destination
+    name = evidence.path.exposure.service
+    exposure = evidence.path.exposure
+    if exposure.member and exposure.name in side.members:
+        yield from _detect_unready_member(evidence, side.members[exposure.name])
+    elif NO_PODS not in evidence.states:
+        return
+    elif is_controller(exposure):
+        text = f"the controller in {side.place.datacenter} is not ready, so its cluster follows no changes of exports"
+        yield Detection(text, fix=f"read its log ({{kubectl}} logs deployment/{name}), or restore it: {{restore}}")
+    elif exposure.is_shared and exposure.member:
+        yield Detection(f"member {exposure.pod_hostname} of Service {name} in {evidence.path.home} is not ready")
+    elif exposure.is_shared and evidence.service and not get_value(evidence.service, "spec.selector"):
+        yield _describe_missing_endpoints(evidence)
+    elif side.error or exposure.is_shared:  # an export follows the other changes of its Service
+        fix = "find out why: {trace}" if exposure.is_shared and not evidence.answer else ""
+        yield Detection(f"Service {name} in {evidence.path.home} has no ready pods", fix=fix)
+    elif name not in side.services:
+        fix = "apply the Service's manifest or chart again. List the remaining Services with: {kubectl} get services"
+        yield Detection(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)
+    elif all(each.get("name", "") != evidence.path.port.name for each in side.services[name]["spec"].get("ports", ())):
+        number = evidence.path.port.port
+        text = f"port {number} of Service {name} in {side.place} was renamed or removed"
+        is_renamed = any(each["port"] == number for each in side.services[name]["spec"].get("ports", ()))
+        restore = "add the port to the Service again: {kubectl} describe service {service}"
+        yield Detection(text, fix="read the Service's ports again: {expose}" if is_renamed else restore)
+    else:
+        yield Detection(f"Service {name} in {side.place} has no ready pods")
+
+
+def _describe_missing_endpoints(evidence: ExposedEvidence) -> Detection:
+    path = evidence.path
+    text = f"Service {path.exposure.service} in {path.home} has no selector, and no ready endpoint for its port"
+    fix = (
+        "give an EndpointSlice a ready address, and the same port names as the Service: "
+        f"{{kubectl}} describe endpointslices -l {SERVICE_LABEL}={{service}}"
+    )
+    return Detection(f"{text} {path.port.name or path.port.port}", fix=fix)
+
+
+def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str]) -> Detections:
+    exposure = evidence.path.exposure
+    problem = problems.get(exposure.member)  # None if it was scaled away
+    if problem or (problem is not None and NO_PODS in evidence.states):
+        text = f"member {exposure.member} of Service {exposure.service} in {evidence.path.server}"
+        fix = "start its pod"
+        if not evidence.publishes_unready:
+            fix += "; if it waits for other members, set publishNotReadyAddresses in the Service"
+        yield Detection(f"{text}: {problem or NO_PODS}", fix=f"{fix}: {{kubectl}} get statefulsets,pods")
+
+
+@CAUSES.add(
+    "application_refuses",
+    "connections to the exposed application are refused",
+    symptom="calls go to another datacenter; without one, requests get HTTP status 503 and TCP connections close",
+    evidence="a connection from the destination's proxy to the application is refused",
+    fix="check that the pods listen on the target port at 0.0.0.0, and that no NetworkPolicy rejects the proxies: "
+    "{kubectl} describe service {service}",
+)
+def _detect_refused(evidence: ExposedEvidence) -> Detections:
+    exposure = evidence.path.exposure
+    if not evidence.destination.members.get(exposure.name, {}).get(exposure.member):  # application_no_pods reports it
+        yield from _report_failures(evidence, is_refused=True)
+
+
+@CAUSES.add(
+    "application_rejects_proxy",
+    "the exposed application refuses the proxy with an error of its own",
+    symptom="connections open, but clients get an error such as MySQL's 1129 or 1130",
+    evidence="the server's greeting on a test connection is an error",
+    fix=f"follow the server's error. All callers share the addresses of the proxies. For more, {READ_LOGS}",
+)
+def _detect_rejection(evidence: ExposedEvidence) -> Detections:
+    fix = "follow the server's error. All callers share the addresses of the proxies" if evidence.path.host else ""
+    refusals = [(at, why.removeprefix(REFUSAL)) for at, why in evidence.connections.items() if why.startswith(REFUSAL)]
+    if evidence.refusal:
+        refusals.insert(0, (_describe_application(evidence), evidence.refusal))
+    if refusals:
+        server, error = refusals[0]
+        yield Detection(f"{server} refused the proxy: {error}", fix=fix)
+
+
+@CAUSES.add(
+    "application_unreachable",
+    "the proxies can't reach the exposed application",
+    symptom="calls go to another datacenter; without one, requests hang and then get HTTP status 503",
+    evidence="a connection from the destination's proxy times out, has no route, or its host name doesn't resolve",
+    fix="check that NetworkPolicies admit pods with the label meshkit.dev/proxy=true: "
+    "{kubectl} describe networkpolicies",
+)
+def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
+    return _report_failures(evidence, is_refused=False)
+
+
+@CAUSES.add(
+    "application_protocol",
+    "the application doesn't use the protocol of its exposure",
+    symptom="requests get HTTP status 502",
+    evidence="the destination's proxy reports a protocol error",
+    fix="change the protocol: {expose} --protocol {port}={protocol}",
+)
+def _detect_protocol(evidence: ExposedEvidence) -> Detections:
+    port = evidence.path.port
+    if _is_reset(evidence, "protocol_error"):
+        if not evidence.path.exposure.jwt:
+            other = "tcp"
+        elif port.protocol == "http":
+            other = "http2"
+        else:
+            other = "http"
+        text = f"the response of {_describe_application(evidence)} on port {port.port} is not valid {port.protocol}"
+        fix = (
+            "correct the port's appProtocol: {kubectl} edit service {service}"
+            if evidence.path.exposure.is_shared
+            else ""
+        )
+        yield Detection(text, fix=fix, names={"port": str(port.port), "protocol": other})
+
+
+@CAUSES.add(
+    "application_closes",
+    "the exposed application closes connections without a response",
+    symptom="requests get HTTP status 503, because the application crashes or expects another protocol, such as TLS",
+    evidence="the destination's proxy reports that the connection ended before the response",
+    fix=READ_LOGS,
+)
+def _detect_closed(evidence: ExposedEvidence) -> Detections:
+    if _is_reset(evidence, "connection_termination"):
+        protocol = evidence.path.port.protocol
+        yield _create_detection(evidence, f"closed the connection after a request with the protocol {protocol}")
+
+
+@CAUSES.add(
+    "application_slow",
+    "the exposed application doesn't respond in time",
+    symptom="requests hang",
+    evidence="the request times out, although the proxies reach each other and the application accepts connections",
+    fix=READ_LOGS,
+    severity="suspected",
+)
+def _detect_slow(evidence: ExposedEvidence) -> Detections:
+    path = evidence.path
+    is_open = evidence.entrance == CONNECTED and evidence.states == {READY} and evidence.is_accepting
+    is_request = path.port.protocol != "tcp" and evidence.receivers == [path.server.datacenter]
+    if evidence.answer and evidence.error == f"client {TIMED_OUT}" and is_open and is_request:
+        text = f"accepts connections, but no response arrived within {evidence.answer['seconds']:.0f} s"
+        yield _create_detection(evidence, text)
+
+
+@CAUSES.add(
+    "application_errors",
+    "the exposed application returns server errors",
+    symptom="requests get an HTTP status of 500 or more",
+    evidence="the response comes from the application, and not from a proxy",
+    fix=READ_LOGS,
+)
+def _detect_errors(evidence: ExposedEvidence) -> Detections:
+    answer = evidence.answer
+    failed = evidence.failed_directly
+    if answer and not evidence.error and not evidence.is_elsewhere and answer["status"] >= SERVER_ERROR:
+        yield _create_detection(evidence, f"returned HTTP status {answer['status']}")
+    elif evidence.succeeded and 0 < len(failed) < len(evidence.direct):
+        status = max(each["status"] for each in failed.values())
+        yield _create_detection(evidence, f"returned HTTP status {status}" if status else "sent no valid response")
+    elif (
+        evidence.succeeded
+        and len(evidence.receivers) > 1
+        and (statuses := {each["status"] for each in failed.values()} - {0})
+    ):
+        path = evidence.path  # another datacenter has answered the trace's request
+        text = f"{path.host or path.exposure.service} in {path.server.datacenter} returned HTTP status {max(statuses)}"
+        yield Detection(text, fix=READ_HOST_LOG if path.host else "")
+
+
+@CAUSES.add(
+    "application_pod_avoided",
+    "the proxies avoid a ready pod of the exposed application",
+    symptom="the other pods carry its load, and the few requests that try the pod again can fail",
+    evidence="a serving proxy reports that the pod fails or leaves unanswered clearly more requests than its siblings",
+    fix="repair or delete the pod. The proxies use a repaired pod again within about 6 minutes. "
+    f"First read its log: {APPLICATION_LOGS}",
+    severity="warning",
+)
+def _detect_avoided_pods(evidence: ExposedEvidence) -> Detections:
+    path = evidence.path
+    port = f"port {path.port.port} of Service {path.exposure.service} in {path.home}"
+    unnamed = "repair the server at this address. List the endpoints: {kubectl} describe service {service}"
+    for each in evidence.avoided:
+        name = avoided_pods.find_name(each, evidence.application.pods)
+        text = f"on {port}, the proxies avoid {avoided_pods.describe(each, name)}"
+        yield Detection(text, names={"application": name}, fix="" if name else unnamed)

@@ -1,0 +1,279 @@
+"""Detect proxies that are missing, not ready, out of date or without a response from other proxies."""
+
+from __future__ import annotations
+
+from meshkit.base.kubernetes import get_condition, get_value
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.diagnosis.trace.exposed.causes.renewal import (
+    describe_time_left,
+    is_broken_by_expiry,
+    is_through_mesh,
+    list_expired,
+)
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.services.expose.namespaces import format_removal
+from meshkit.services.expose.pod import task_errors
+from meshkit.services.expose.pod.names import PROXY, UNREACHABLE
+from meshkit.services.expose.pod.status import is_failing
+
+LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
+APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"
+NAMESPACE_DELETED = "exposure_namespace_deleted"
+NO_RESPONSE = "proxies_no_response"
+REQUESTS_FAILING = "requests_failing"
+OPTIONAL_TASKS = frozenset(
+    {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration", "objects"}
+)
+"""The agent's tasks without which a proxy can start."""
+
+MIN_FAILURES = 2
+MIN_SHARE = 0.01
+"""Fewer failed requests are not worth a warning."""
+
+CAUSES = Causes[ExposedEvidence]("source sidecar")
+SYMPTOMS = Causes[ExposedEvidence]("source sidecar")
+"""Failures that most broken paths lead to. A trace reports them only if no other cause explains them."""
+
+
+def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
+    """Yield the agents' errors with one cause. They break a path only if they keep all proxies from starting."""
+    for side, hop in evidence.sides:
+        errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
+        for task, text in sorted(errors.items()):
+            if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
+                severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
+                rest = f"; {describe_time_left(side)}" if task == "consul" and side.ready else ""
+                yield Detection(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
+
+
+@CAUSES.add(
+    NAMESPACE_DELETED,
+    "a namespace of an exposure was deleted",
+    symptom="the namespace neither calls nor serves; other namespaces and exposures keep working",
+    evidence="the namespace is missing or terminating, but the exposure still names it",
+    fix="create the namespace and federate again, or stop using the namespace: {removal}",
+)
+def _detect_deleted_namespace(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        if side.is_namespace_deleted:
+            removal = format_removal(evidence.path.exposure, [side.place])
+            yield Detection(f"namespace {side.place} was deleted", hop=hop, names={"removal": removal})
+
+
+@CAUSES.add(
+    "proxies_missing",
+    "a namespace of an exposure has no proxies",
+    symptom="connections to the imported Service fail, or requests go to another datacenter",
+    evidence="the Deployment or the Service meshkit-proxy is missing, or the Deployment has 0 replicas",
+    fix="restore the proxies: {restore}",
+)
+def _detect_missing(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        if side.deployment is None:
+            yield Detection(f"{side.place} has no Deployment {PROXY}", hop=hop)
+        elif get_value(side.deployment, "spec.replicas") == 0:
+            yield Detection(f"Deployment {PROXY} in {side.place} has 0 replicas", hop=hop)
+        elif side.place == evidence.path.server and PROXY not in side.services:
+            severity: Severity = "error" if is_through_mesh(evidence) else "warning"
+            yield Detection(f"{side.place} has no Service {PROXY}", hop="destination sidecar", severity=severity)
+
+
+@CAUSES.add(
+    task_errors.TOKEN_REJECTED,
+    "Consul rejects the ACL token of an exposure's proxies",
+    symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
+    evidence="the proxies report HTTP status 403 from Consul",
+    fix="restore the token: {restore}",
+    severity="warning",
+)
+def _detect_rejected_token(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.TOKEN_REJECTED)
+
+
+@CAUSES.add(
+    task_errors.CONSUL_FAILED,
+    "an exposure's proxies can't read from the Consul servers",
+    symptom="the proxies miss changes of intentions, and calls between namespaces fail when the certificate expires",
+    evidence="the proxies report the error of their last request to Consul",
+    fix="check the servers, and that NetworkPolicies let the proxies reach them: meshkit status",
+    severity="warning",
+)
+def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.CONSUL_FAILED)
+
+
+@CAUSES.add(
+    task_errors.OBJECT_MISSING,
+    "an object of an exposure's proxies is missing or damaged",
+    symptom="running proxies keep their last values, but new proxies may not start; without the NetworkPolicy, "
+    "all namespaces can call the imported Services",
+    evidence="the proxies report their NetworkPolicy, or one of their ConfigMaps, Secrets or Services",
+    fix="restore the object: meshkit federate",
+    severity="warning",
+)
+def _detect_missing_objects(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.OBJECT_MISSING)
+
+
+@CAUSES.add(
+    task_errors.TASK_FAILED,
+    "an exposure's proxies can't read or apply a part of their configuration",
+    symptom="the proxies keep using old endpoints, traffic rules or keys",
+    evidence="the proxies report an error of the API server, of DNS or of an issuer of JWTs",
+    fix=f"read the proxies' logs: {LOGS}",
+    severity="warning",
+)
+def _detect_other_errors(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.TASK_FAILED)
+
+
+@CAUSES.add(
+    task_errors.ACCOUNT_REJECTED,
+    "the API server rejects the ServiceAccount of an exposure's proxies",
+    symptom="the proxies keep using old endpoints and traffic rules",
+    evidence="the proxies report HTTP status 401 or 403, as after the deletion of their ServiceAccount or Role",
+    fix="restore the account, and allow 10 minutes for new tokens: meshkit federate",
+    severity="warning",
+)
+def _detect_rejected_account(evidence: ExposedEvidence) -> Detections:
+    return _find_errors(evidence, task_errors.ACCOUNT_REJECTED)
+
+
+@CAUSES.add(
+    "proxies_config_rejected",
+    "Envoy rejects the configuration of an exposure's proxies",
+    symptom="changes of exposures and traffic rules have no effect",
+    evidence="Envoy's versions differ from those of its files, in two readings",
+    fix=f"read Envoy's reason: {LOGS}",
+    severity="suspected",
+)
+def _detect_rejected(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        if files := sorted({name for page in side.pages.values() if page["config"] for name in page["unapplied"]}):
+            text = f"Envoy in {side.place} has not loaded these files: {', '.join(files)}"
+            yield Detection(text, hop=hop, severity="suspected" if side.ready else "error")
+
+
+@CAUSES.add(
+    "proxies_not_ready",
+    "an exposure's proxies are not ready",
+    symptom="without a ready proxy, connections fail or requests go to another datacenter",
+    evidence="the Deployment meshkit-proxy has fewer ready pods than replicas, or a proxy reports why it has withdrawn",
+    fix="read the events: {kubectl} describe replicasets,pods -l meshkit.dev/proxy=true",
+)
+def _detect_unready(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        wanted = get_value(side.deployment, "spec.replicas") or 0
+        severity: Severity = "warning" if side.ready else "error"
+        for pod, reason in side.withdrawn.items():
+            text = f"proxy {pod} in {side.place} has withdrawn from new calls: {reason}"
+            fix = "replace the pod if it doesn't return by itself: {kubectl} delete pod {pod}"
+            yield Detection(text, hop=hop, names={"pod": pod}, severity=severity, fix=fix)
+        if len({*side.ready, *side.withdrawn, *side.silent}) < wanted:
+            failure = get_condition(side.deployment or {}, "ReplicaFailure").get("message", "")
+            reasons = sorted({failure, *(reason for pod in side.pods for reason in pod.not_ready_reasons)} - {""})
+            text = "; ".join([f"{len(side.ready)} of {wanted} proxies in {side.place} are ready", *reasons])
+            yield Detection(text, hop=hop, severity=severity)
+
+
+@CAUSES.add(
+    "proxies_envoy_silent",
+    "Envoy doesn't respond in a proxy of an exposure",
+    symptom="the connections that reach this pod hang; it becomes unready, and Envoy restarts after 2 minutes",
+    evidence="the proxy's agent gets no response from Envoy's admin interface within 3 s",
+    fix="replace the pod: {kubectl} delete pod {pod} --now",
+    severity="suspected",
+)
+def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        for pod in side.silent:
+            text = f"Envoy in pod {pod} of {side.place} doesn't respond"
+            severity: Severity = "warning" if side.is_bypassed(pod) else "suspected"
+            yield Detection(text, hop=hop, names={"pod": pod}, severity=severity)
+
+
+@CAUSES.add(
+    "proxies_certificate_expired",
+    "the certificate of an exposure's proxy has expired",
+    symptom="TLS handshakes between the proxies fail; calls within one namespace of one cluster keep working",
+    evidence="the proxy reports an end date before the time of its cluster",
+    fix=f"find out why the proxy can't renew its certificate: {LOGS}",
+)
+def _detect_expired(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        severity: Severity = "error" if is_broken_by_expiry(evidence, side) else "warning"
+        for pod in list_expired(side):
+            text = f"the certificate of pod {pod} in {side.place} expired at {side.pages[pod]['certificate_expires']}"
+            yield Detection(text, hop=hop, severity=severity)
+
+
+@CAUSES.add(
+    "proxies_outdated",
+    "the configuration of an exposure's proxies differs from the desired state",
+    symptom="new ports and callers don't work, for example after an interrupted command",
+    evidence="the proxies report the digest of another configuration",
+    fix="update the proxies: {restore}",
+    severity="warning",
+)
+def _detect_outdated(evidence: ExposedEvidence) -> Detections:
+    for side, hop in evidence.sides:
+        old = [page for page in side.serving.values() if page["config"] != side.config["digest"]]
+        doubted = side.serving.values() if evidence.path.exposure.is_shared else old  # a controller may be behind
+        if any(evidence.path.key not in page["imports" if hop == "source sidecar" else "exports"] for page in doubted):
+            text = f"the proxies in {side.place} have no route for {evidence.path.address}"
+            yield Detection(text, hop=hop, severity="error")
+        elif old:
+            yield Detection(f"the configuration of the proxies in {side.place} is not up to date", hop=hop)
+
+
+@CAUSES.add(
+    "proxies_handshakes_failing",
+    "one of several gateways or proxies finishes no handshakes",
+    symptom="new connections take longer, because the calling proxies must try another gateway or proxy",
+    evidence="the destination's proxies answer polls, but some handshakes with them have failed in the last minute",
+    fix="replace the faulty gateway or proxy. Look for it with: meshkit check --deep",
+    severity="warning",
+)
+def _detect_failing_handshakes(evidence: ExposedEvidence) -> Detections:
+    there = evidence.path.server.datacenter
+    if any(there in page.get("failing_handshakes", ()) for page in evidence.source.serving.values()):
+        yield Detection(f"some handshakes of the proxies in {evidence.path.caller} with those in {there} keep failing")
+
+
+@SYMPTOMS.add(
+    NO_RESPONSE,
+    "the caller's proxies get no response from the destination's proxies",
+    symptom="requests fail, or go to another datacenter",
+    evidence="the caller's proxies report the datacenter as unreachable, and no other cause explains that",
+    fix="check that NetworkPolicies let the proxies and the mesh gateways connect, then run: meshkit check --deep",
+    severity="suspected",
+)
+def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
+    if details := sorted({each["detail"] or "timeout" for each in evidence.reports if each["state"] == UNREACHABLE}):
+        text = f"the proxies in {evidence.path.caller} get no response from {evidence.path.server}: {details[0]}"
+        yield Detection(text, fix="" if evidence.answer else "find the broken hop: {trace}")
+
+
+@SYMPTOMS.add(
+    REQUESTS_FAILING,
+    "the recent requests of callers have failed",
+    hop="service",
+    symptom="callers get server errors or no responses, or their TCP connections close at once",
+    evidence="in a calling proxy, a fifth of the recent requests have failed; more than 1% is a warning",
+    fix="read the application's log if a trace works, because then only some requests fail. To trace, run: {trace}",
+    severity="suspected",
+)
+def _detect_failed_requests(evidence: ExposedEvidence) -> Detections:
+    path = evidence.path
+    found = [each for page in evidence.source.serving.values() if (each := page.get("outcomes", {}).get(path.key))]
+    if not found or evidence.is_elsewhere:
+        return
+    worst = max(found, key=lambda each: (is_failing(each), each["failed"]))
+    if worst["failed"] >= MIN_FAILURES and worst["failed"] > MIN_SHARE * worst["requests"]:
+        unit = "connections" if path.port.protocol == "tcp" else "requests"
+        outcome = "got no response" if worst["unanswered"] == worst["failed"] else "failed"
+        yield Detection(
+            f"{worst['failed']} of the last {worst['requests']} {unit} from {path.caller} to {path.address} {outcome}",
+            severity="suspected" if is_failing(worst) else "warning",
+            fix=f"find the failed {unit} in the application's log: {APPLICATION_LOGS}" if evidence.answer else "",
+        )

@@ -1,0 +1,128 @@
+"""Find the paths to a Service that a ServiceExport shares."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.shared_exposure import OWN_ZONE, SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.exposed.evidence import ExposedPath, Obstacle
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.services.exports import reader
+from meshkit.services.exports.pod.documents import State
+from meshkit.services.expose import members, proxy_config
+
+LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
+ZONES = "|".join(map(re.escape, (STANDARD_ZONE, OWN_ZONE)))
+FULL_NAME = re.compile(rf"(?:({LABEL}\.{LABEL})\.)?({LABEL})\.({LABEL})\.svc\.(?:{ZONES})\.?")
+"""The member, the name and the namespace in a name that callers resolve."""
+
+
+@dataclass(frozen=True)
+class ExportName:
+    """What the destination of a trace names. ``member`` is ``HOSTNAME[.CLUSTER]``. Empty parts match everything."""
+
+    datacenter: str
+    namespace: str
+    name: str
+    member: str = ""
+
+    @classmethod
+    def parse(cls, datacenter: str, namespace: str, host: str) -> ExportName:
+        """Read a full name or ``[MEMBER.]NAME``. Alerts name the proxies' namespace instead of the Service's."""
+        if full := FULL_NAME.fullmatch(host):
+            return cls(datacenter, namespace=full[3], name=full[2], member=full[1] or "")
+        member, _, name = host.rpartition(".")
+        return cls(datacenter, "" if namespace == SHARED_NAMESPACE else namespace, name=name, member=member)
+
+    def is_for(self, exposure: Exposure) -> bool:
+        """Return whether this names an exposure or a part of it, without regard to the member."""
+        return self.namespace in ("", exposure.namespace) and self.name in (exposure.hostname, exposure.import_name)
+
+
+def find_paths(context: Context, origin: Place, wanted: ExportName, workload: str = "") -> list[ExposedPath]:
+    """Return the paths to the named cluster. The origin's own cluster stands for all. Raise MeshkitError."""
+    datacenter = find_datacenter(context, wanted.datacenter).name
+    reading = reader.read(context)
+    exported = (*reading.list_exports(context.federation.zone), *context.federation.controllers)
+    parts = [part for each in exported for part in each.split() if wanted.is_for(part)]
+    if not parts:
+        _explain_absence(context, reading, wanted, reading.states)
+        return []
+    if origin.datacenter in reading.errors:
+        raise reading.errors[origin.datacenter]
+    parts = _choose(parts, origin, wanted)
+    shared = Place(origin.datacenter, SHARED_NAMESPACE)
+    is_imported = shared in parts[0].callers
+    caller = shared if is_imported and origin.namespace in parts[0].allowed else origin
+    obstacle = "" if is_imported else _find_obstacle(context, reading, origin.datacenter, parts[0])
+    conflicts = _list_conflicts(reading, parts[0])
+    paths = [
+        ExposedPath(
+            part,
+            port,
+            origin=origin,
+            caller=caller,
+            server=server,
+            workload=workload,
+            obstacle=obstacle,
+            conflicts=conflicts,
+        )
+        for part in parts
+        for port in part.ports
+        for server in part.servers
+    ]
+    if datacenter == origin.datacenter:
+        return paths
+    if served := [each for each in paths if each.server.datacenter == datacenter]:
+        return served
+    _explain_absence(context, reading, wanted, [datacenter])
+    hint = f"name a cluster that serves it: meshkit trace {origin} {paths[0].home}/{parts[0].dns_name}"
+    raise UsageError(f"{datacenter} doesn't export {parts[0].dns_name}", hint)
+
+
+def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:
+    """Return the named parts of one exposure. Without a namespace, prefer the origin's own."""
+    parts = [each for each in parts if each.namespace == origin.namespace] or parts
+    if len(names := sorted({f"{wanted.datacenter}/{each.full_name}" for each in parts})) > 1:
+        raise UsageError(f"several exports have the name {wanted.name}", f"use one of: {', '.join(names)}")
+    if chosen := [each for each in parts if wanted.member in ("", each.member, each.pod_hostname)]:
+        return chosen
+    known = members.describe(parts[0].hostnames) or "none"
+    text = f"{parts[0].full_name} has no member {wanted.member}; its members are: {known}"
+    raise UsageError(text, f"leave out the member: meshkit trace {origin} {names[0]}")
+
+
+def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportName, datacenters: Iterable[str]) -> None:
+    """Raise MeshkitError if one of these datacenters reports a problem of the export."""
+    name = f"{wanted.namespace}/{wanted.name}"
+    for datacenter in datacenters:
+        state = reading.states.get(datacenter, State())
+        reasons = [each.text for each in state.problems if each.export == name]
+        if reasons:
+            command = kubectl(context.get_cluster(datacenter).context, wanted.namespace)
+            hint = f"show its conditions: {command} describe serviceexport {wanted.name}"
+            raise MeshkitError(f"ServiceExport {name} has no effect: {reasons[0]}", hint, scope=datacenter)
+
+
+def _list_conflicts(reading: reader.Reading, exposure: Exposure) -> tuple[str, ...]:
+    own = (each for state in reading.states.values() for each in state.problems if each.export == exposure.full_name)
+    return tuple(sorted({each.text for each in own if each.reason.endswith("Conflict")}))
+
+
+def _find_obstacle(context: Context, reading: reader.Reading, datacenter: str, exposure: Exposure) -> Obstacle:
+    entries = (each for listed in reading.states[datacenter].entries.values() for each in listed)
+    if any(
+        each.clusters and datacenter not in each.clusters for each in entries if each.full_name == exposure.full_name
+    ):
+        return "export"
+    if not proxy_config.describe_controller(context.federation, context.get_cluster(datacenter)).admits(
+        exposure.namespace
+    ):
+        return "operator"
+    return "" if context.kube[datacenter].get(Ref("Namespace", exposure.namespace)) else "namespace"

@@ -1,0 +1,65 @@
+"""Recognize imported Services with only the rights of an application's team, and find their exposures."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.exposure import Place, split_all
+from meshkit.base.model.federation import Federation
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.protected_objects import is_managed
+from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.result import PathService
+from meshkit.services.expose.planning.objects import is_own
+from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
+from meshkit.services.expose.pod.view import Import
+from meshkit.services.expose.proxy_objects import POD_LABELS
+
+
+def is_import(kube: Kube, service: PathService) -> bool:
+    """Return whether a Service leads to the proxies. For a deleted Service, return whether they still expect it."""
+    try:
+        found = kube.get(Ref("Service", service.name, service.namespace))
+    except MeshkitError:
+        return False  # the trace has already reported that it can't read the Service
+    if found is None:
+        return bool(read_imports(kube, service))
+    return service.name != PROXY and (is_own(found) or found["spec"].get("selector") == POD_LABELS)
+
+
+def has_controller(kube: Kube, service: PathService) -> bool:
+    """Return whether meshkit's controller has imported a Service, or would do that. Other products use its zone too."""
+    for ref in (Ref("ServiceImport", service.name, service.namespace), Ref("Service", CONTROLLER, SHARED_NAMESPACE)):
+        with suppress(MeshkitError):
+            if found := kube.get(ref):
+                return is_managed(found["metadata"])
+    return False
+
+
+def read_imports(kube: Kube, service: PathService) -> list[Import]:
+    """Return the Service's ports in the proxies' configuration, or nothing if that can't be read."""
+    with suppress(MeshkitError, LookupError, TypeError, ValueError):
+        document = kube.get(Ref("ConfigMap", PROXY, service.namespace)) or {}
+        ports: list[Import] = json.loads(document["data"][CONFIG_KEY])["imports"]
+        return [each for each in ports if service.name in (each["service"], each["hostname"].rpartition(".")[2])]
+    return []
+
+
+def find_paths(federation: Federation, service: PathService) -> list[ExposedPath]:
+    """Return the paths from an imported Service to all places that serve it. A headless one leads to all members."""
+    datacenter = next((dc.name for dc in federation.datacenters if dc.context == service.context), "")
+    caller = Place(datacenter, service.namespace)
+    paths = []
+    for part in split_all(federation.exposures):
+        is_named = service.name in (part.hostname, part.import_name) and service.member in ("", part.member)
+        if is_named and caller in part.callers:
+            paths += [
+                ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
+                for port in part.ports
+                if port.port == service.port
+                for server in part.servers
+            ]
+    return paths

@@ -1,0 +1,242 @@
+"""Read the proxies of exposures, and make test connections from their pods."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from time import monotonic
+from typing import Any
+
+from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
+from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.nodes import LostNode, merge_lost
+from meshkit.base.process.repeats import repeated
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.lazy_values import Once
+from meshkit.clusters.lost_pods import list_lost_nodes
+from meshkit.clusters.programs.program import Program
+from meshkit.diagnosis.trace.evidence import DataSource, Pod
+from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
+from meshkit.diagnosis.trace.mesh import catalog
+from meshkit.diagnosis.trace.mesh.collect.clusters import parse_pod
+from meshkit.mesh.consul.config_entries import INTENTIONS
+from meshkit.mesh.federation import node_loss
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports.pod.inventory import get_full_name
+from meshkit.services.expose import headless, isolation, member_records, proxy_config, proxy_status
+from meshkit.services.expose.namespaces import read_absence
+from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, REFUSAL
+from meshkit.services.expose.pod.status import ProxyStatus
+from meshkit.services.expose.pod.view import Json, View
+from meshkit.services.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
+
+READ_S = 10.0
+CONNECT_S = 20.0
+RELOAD_S = 1.0
+START_S = 15.0
+"""The time that a new Envoy gets to open its admin interface."""
+CONCURRENT_PLACES = 16
+MAX_ADDRESSES = 10
+PROGRAM = Program(
+    name="connect",
+    module="meshkit.diagnosis.trace.exposed.pod.connect_program",
+    files=(
+        "meshkit/diagnosis/trace/exposed/pod/connect_program.py",
+        "meshkit/services/expose/pod/lookups.py",
+        *GREETING_FILES,
+    ),
+)
+
+
+class _ClusterReads:
+    """Reads what all namespaces of a cluster share, only once. The argument of each function is the datacenter."""
+
+    def __init__(self, context: Context) -> None:
+        self.lost_nodes = Once(partial(_find_lost_nodes, context))
+        self.intentions = Once(lambda name: context.consul(name).config_entries(INTENTIONS))
+        self.time = Once(lambda name: context.kube[name].clock())
+
+
+def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxies]:
+    """Return the proxies of each namespace. Errors are part of the result."""
+    read = partial(_read_place, context, _ClusterReads(context))
+    found = call_each(read, sorted(set(places)), limit=CONCURRENT_PLACES)
+    return {each.place: each for each in found}
+
+
+def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxies:
+    dc = context.get_cluster(place.datacenter)
+    config = proxy_config.create_config(context.federation, dc, place)
+    primary = next((each.name for each in context.clusters if each.primary), "the primary")  # it may have no context
+    empty = Proxies(place, dc.context, config, primary=primary)
+    calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
+    calls["nodes"] = partial(shared.lost_nodes, dc.name)
+    if empty.config["exports"] or context.federation.is_shared(place):
+        calls["intentions"] = partial(shared.intentions, dc.name)
+        calls["catalog entry"] = lambda: catalog.parse_instances(
+            context.consul(dc.name).health(empty.config["identity"], dc.name)
+        )
+    with_members = [each for each in context.federation.exposures if each.headless]
+    if served := [each for each in with_members if place in each.servers]:
+        calls["members"] = partial(_read_members, context, served)
+    if called := [each for each in with_members if place in each.callers]:
+        calls["DNS records"] = partial(_read_records, context, place, called)
+    found, errors = call_all(calls, READ_S)
+    errors.pop("nodes", None)  # a team may have rights only in its own namespaces
+    if found.get("nodes") and errors:  # an election may have outlasted the deadline
+        again, errors = call_all({name: calls[name] for name in errors}, READ_S)
+        found |= again
+    side: Proxies = found.get("proxies", empty)
+    pages, failed = call_all({pod.name: partial(_read_status, context, place, pod.name) for pod in side.pods}, READ_S)
+    started = [pod.name for pod in side.pods if _has_started(side, pod)]
+    silent = [pod for pod in started if isinstance(failed.get(pod), proxy_status.SilentEnvoyError)]
+    errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready and pod not in silent}
+    return replace(
+        side,
+        error=errors.get("proxies"),
+        pages=pages,
+        silent=silent,
+        lost_nodes=merge_lost((*found.get("nodes", ()), *(pod.lost_node for pod in side.pods if pod.lost_node))),
+        members=found.get("members", {}),
+        records=found.get("DNS records", {}),
+        instances=found.get("catalog entry"),
+        intentions=found.get("intentions"),
+        unavailable={DataSource(f"{name} of namespace {place.namespace}", dc.name): errors[name] for name in errors},
+    )
+
+
+def _has_started(side: Proxies, pod: Pod) -> bool:
+    """Return whether a pod's Envoy should respond. A silent Envoy makes its pod unready."""
+    if pod.ready:
+        return True
+    containers = get_value(pod.manifest, "status.containerStatuses") or ()
+    began = get_latest_start(pod.manifest)
+    if not began or not side.now or not all(get_value(each, "state.running") for each in containers):
+        return False
+    return (side.now - began).total_seconds() > START_S
+
+
+def _read_members(context: Context, served: Iterable[Exposure]) -> dict[str, dict[str, str]]:
+    found = {each.name: headless.read_problems(context, each) for each in served}
+    return {name: problems for name, problems in found.items() if problems is not None}
+
+
+def _read_records(context: Context, place: Place, called: Iterable[Exposure]) -> dict[str, dict[str, str]]:
+    dc = context.get_cluster(place.datacenter)
+    return {each.name: member_records.read(context.kube[dc.name], dc, place.namespace, each) for each in called}
+
+
+def _find_lost_nodes(context: Context, datacenter: str) -> tuple[LostNode, ...]:
+    return list_lost_nodes(node_loss.list_mesh_pods(context, context.get_cluster(datacenter)))
+
+
+def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Proxies:
+    kube = context.kube[side.place.datacenter]
+    namespace = side.place.namespace
+    listed = kube.list("Pod", namespace, selector=SELECTOR)
+    pods = [parse_pod(each) for each in listed if not each["metadata"].get("deletionTimestamp")]
+    deployment = kube.get(Ref("Deployment", PROXY, namespace))
+    # Since version 1.33, Kubernetes deletes the other objects of a namespace only after its pods have ended.
+    may_be_deleted = not (deployment and pods) and not context.federation.is_shared(side.place)
+    return replace(
+        side,
+        now=shared.time(side.place.datacenter),
+        deployment=deployment,
+        is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
+        config=proxy_config.read_config(context, side.place),
+        services=_read_services(context, side.place),
+        isolation=isolation.read(context, side.place),
+        pods=pods,
+    )
+
+
+def _read_services(context: Context, place: Place) -> dict[str, Manifest]:
+    kube = context.kube[place.datacenter]
+    found = {get_name(each): each for each in kube.list("Service", place.namespace)}
+    if context.federation.is_shared(place):
+        with suppress(ForbiddenError):  # the proxies' own reports need no rights in other namespaces
+            found |= {get_full_name(each): each for each in kube.list("Service", selector=f"!{IMPORT_LABEL}")}
+    return found
+
+
+def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
+    """Return a proxy's status. Count a file as unapplied only if Envoy has had time to load it."""
+    first = proxy_status.read_status(context, place, pod)
+    if not first["unapplied"]:
+        return first
+    context.clock.sleep(RELOAD_S)
+    second = proxy_status.read_status(context, place, pod)
+    second["unapplied"] = [name for name in second["unapplied"] if name in first["unapplied"]]
+    return second
+
+
+def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:
+    """Connect to the first ready addresses of exported ports. Return the results by port and address."""
+    addresses = read_addresses(context, side, keys)
+    results = connect(context, side, {address for each in addresses.values() for address in each})
+    return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+
+
+def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
+    """Return the first ready addresses of exported ports as ``HOST:PORT``."""
+    namespace = "" if context.federation.is_shared(side.place) else side.place.namespace
+    slices = context.kube[side.place.datacenter].list(
+        "endpointslices.v1.discovery.k8s.io", namespace, selector="kubernetes.io/service-name"
+    )
+    view = View(config=side.config, slices=slices)
+    addresses = {}
+    for each in view.exports:
+        if each["key"] in keys:
+            found = [(each["host"], each["port"])] if each["host"] else view.find_endpoints(each)
+            addresses[each["key"]] = [f"{host}:{port}" for host, port in found[:MAX_ADDRESSES]]
+    return addresses
+
+
+@repeated
+def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
+    """Open and close a connection from a ready proxy to each ``HOST:PORT``. Return the results by address."""
+    if not addresses:
+        return {}
+    results = run_program(context, side, PROGRAM, addresses, arguments=(CONNECTED, REFUSAL))
+    return {address: str(result) for address, result in results.items()}
+
+
+def run_program(  # noqa: PLR0913 - a program, its place and its input
+    context: Context,
+    side: Proxies,
+    program: Program,
+    addresses: Collection[str],
+    *,
+    arguments: Sequence[str] = (),
+    request: str = "",
+) -> Json:
+    """Run a program in a ready proxy, with the addresses and the request on stdin. Return its results by address."""
+    kube = context.kube[side.place.datacenter]
+    pod = side.ready[0]
+    with program.execute(
+        kube, *arguments, pod=pod, namespace=side.place.namespace, container=CONTROL_CONTAINER
+    ) as execution:
+        execution.send(f"{json.dumps(sorted(addresses))}\n{json.dumps(request)}\n".encode())
+        text = b"".join(execution.lines(monotonic() + CONNECT_S, lambda: False))
+    try:
+        found = json.loads(text)
+        return {address: found[address] for address in addresses}
+    except (ValueError, LookupError, TypeError) as error:
+        raise MeshkitError(f"can't read the response of pod {pod}") from error
+
+
+def read_labels(context: Context, place: Place, workload: str) -> Mapping[str, str]:
+    """Return the labels of a workload's pods, or raise UsageError if the workload does not exist."""
+    for kind in ("Deployment", "StatefulSet", "daemonsets.v1.apps", "Job", "CronJob", "Pod"):
+        if found := context.kube[place.datacenter].get(Ref(kind, workload, place.namespace)):
+            pod = get_value(found, "spec.template") or get_value(found, "spec.jobTemplate.spec.template") or found
+            return dict(get_value(pod, "metadata.labels") or {})
+    command = kubectl(context.get_cluster(place.datacenter).context, place.namespace)
+    raise UsageError(
+        f"{place} has no workload or pod {workload}", f"list them: {command} get deployments,statefulsets,pods"
+    )

@@ -1,0 +1,108 @@
+"""Send the request of a trace from a proxy's pod: to the imported Service, or directly to the application's pods."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from functools import partial
+
+from meshkit.base.process.repeats import repeated
+from meshkit.base.protocols.headers import override
+from meshkit.clusters.programs.program import Program
+from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.diagnosis.trace.exposed.evidence import (
+    ROUND_TRIPS,
+    SLOW_S,
+    ExposedEvidence,
+    ExposedPath,
+    Proxies,
+    has_failed,
+)
+from meshkit.diagnosis.trace.headers import Headers
+from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, encode_path
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.pod.trial_requests import GRPC, LISTEN_S
+from meshkit.services.expose.pod.view import Json
+
+PROGRAM = Program(
+    name="request",
+    module="meshkit.diagnosis.trace.exposed.pod.request_program",
+    files=(
+        "meshkit/diagnosis/trace/exposed/pod/request_program.py",
+        "meshkit/services/expose/pod/lookups.py",
+        "meshkit/services/expose/pod/names.py",
+    ),
+)
+EMPTY_MESSAGE = "\0" * 5
+
+
+@dataclass(frozen=True)
+class Request:
+    """The URL path and the headers that the user chose."""
+
+    path: str = "/"
+    headers: Headers = field(default=(), repr=False)
+
+    def format(self, path: ExposedPath) -> str:
+        """Return the request that the proxies' agents send, with the user's headers."""
+        host = path.exposure.dns_name if path.port.port == DEFAULT_PORTS["http"] else path.address
+        defaults = {"Host": host, "User-Agent": PROXY}
+        start = f"GET {encode_path(self.path)}"
+        body = ""
+        if path.port.protocol == "grpc":
+            start = "POST /grpc.health.v1.Health/Check"
+            body = EMPTY_MESSAGE
+            defaults |= GRPC | {"Content-Length": str(len(body))}
+        lines = (f"{name}: {value}" for name, value in override(defaults.items(), self.headers))
+        return "\r\n".join((f"{start} HTTP/1.1", *lines, "", body))
+
+
+def call_import(context: Context, evidence: ExposedEvidence, request: Request) -> Json:
+    """Call the imported Service. Without headers, the proxy's agent does that, which needs fewer permissions."""
+    path = evidence.path
+    if request.headers and path.port.protocol != "tcp":
+        return measure_import(context, evidence, request)
+    began = context.clock.monotonic()
+    answer = proxy_status.send_request(context, path.caller, path.key, request.path)
+    return answer | {"call_s": context.clock.monotonic() - began}
+
+
+def may_hide_delay(evidence: ExposedEvidence) -> bool:
+    """Return whether a TCP test took long although it reports a short time.
+
+    Without a greeting, the agent times only a tunnel, which has a status, and needs neither DNS nor the Service.
+    """
+    answer = evidence.answer
+    if not answer or not evidence.succeeded or evidence.is_elsewhere or evidence.path.port.protocol != "tcp":
+        return False
+    return bool(answer["status"] and answer["call_s"] > SLOW_S + LISTEN_S + ROUND_TRIPS * answer["seconds"])
+
+
+def measure_import(context: Context, evidence: ExposedEvidence, request: Request) -> Json:
+    """Call the imported Service, and return the times of the lookup and the connection too."""
+    path = evidence.path
+    answer = send(context, evidence.source, path, request, [path.address])[path.address]
+    if path.port.protocol == "tcp" and evidence.is_slow and answer["seconds"] <= SLOW_S:
+        # The proxy accepts a connection at once, so only the agent's tunnel times the path to a silent server.
+        return answer | call_import(context, evidence, request)
+    return answer
+
+
+def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> dict[str, Json]:
+    """Call each address of the application from the destination's proxy. A delay counts only if it occurs twice."""
+    call = partial(send, context, evidence.destination, evidence.path, request)
+    answers = call(evidence.application.addresses)
+    slow = [at for at, each in answers.items() if each["seconds"] > SLOW_S and not has_failed(each)]
+    return answers | call(slow) if slow and not evidence.is_slow else answers
+
+
+@repeated
+def send(
+    context: Context, side: Proxies, path: ExposedPath, request: Request, addresses: Collection[str]
+) -> dict[str, Json]:
+    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address."""
+    if path.port.protocol == "tcp":
+        return namespaces.run_program(context, side, namespaces.PROGRAM, addresses)
+    return namespaces.run_program(context, side, PROGRAM, addresses, request=request.format(path))

@@ -1,0 +1,318 @@
+"""Define the data that a trace reads on the path to an exposed port. None means that the data could not be read."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Literal
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.model.exposure import ExposedPort, Exposure, Place
+from meshkit.base.model.nodes import LostNode
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.diagnosis.trace.evidence import SERVER_ERROR, DataSource, Pod
+from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.mesh.evidence import Instance
+from meshkit.diagnosis.trace.pod_traits import describe_shared
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.services.expose import avoided_pods
+from meshkit.services.expose.pod.names import REFUSAL
+from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, ProxyStatus
+from meshkit.services.expose.pod.view import Json
+from meshkit.services.expose.verification import NEEDS_JWT
+
+CONNECTED = "connected"
+TIMED_OUT = "timed out"
+SLOW_S = 1.0
+"""The time from which a response is slow, without the round trips between the proxies."""
+ROUND_TRIPS = 4
+"""The round trips of a request on a new connection: one for TCP, two for TLS 1.2 and one for HTTP."""
+REQUEST = "request"
+"""The name of the test request among the data sources."""
+
+
+Obstacle = Literal["", "export", "operator", "namespace"]
+"""What keeps a cluster from importing an exported Service, if that is known."""
+
+
+def has_failed(answer: Json) -> bool:
+    """Return whether a test request got no response, a proxy's error or a server error."""
+    return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
+
+
+@dataclass(frozen=True)
+class ExposedPath:
+    """A path to one port in one datacenter. ``caller`` has the imported Service that the pods in ``origin`` use."""
+
+    exposure: Exposure
+    port: ExposedPort
+    origin: Place
+    caller: Place
+    server: Place
+    workload: str = ""
+    obstacle: Obstacle = ""
+    conflicts: tuple[str, ...] = ()
+    """How the clusters' ServiceExports differ. Only traces read this."""
+
+    @property
+    def key(self) -> str:
+        """The port's name in the proxies."""
+        return self.exposure.get_key(self.port)
+
+    @property
+    def address(self) -> str:
+        """The address that callers use."""
+        return f"{self.exposure.dns_name}:{self.port.port}"
+
+    @property
+    def home(self) -> Place:
+        """The application's namespace. It differs from ``server`` if the proxies are shared."""
+        return Place(self.server.datacenter, self.exposure.namespace)
+
+    @property
+    def host(self) -> str:
+        """The host outside Kubernetes, or an empty string."""
+        return next(each.host for each in self.exposure.sources if each.datacenter == self.server.datacenter)
+
+    @property
+    def application(self) -> str:
+        """The argument of ``kubectl logs`` for the application. A StatefulSet's pods are named like their hosts."""
+        name = self.exposure.pod_hostname
+        is_address = name.replace("-", "").isdigit()
+        return name if name and not is_address else f"service/{self.exposure.service}"
+
+    @property
+    def crosses(self) -> bool:
+        """Whether the path passes mesh gateways."""
+        return self.caller.datacenter != self.server.datacenter
+
+    @property
+    def is_exposed(self) -> bool:
+        """Whether the exposure names the caller."""
+        return self.caller in self.exposure.callers
+
+    def __str__(self) -> str:
+        return f"{self.origin}{f'/{self.workload}' if self.workload else ''} to {self.home}/{self.address}"
+
+
+@dataclass(frozen=True)
+class Proxies:
+    """A namespace's proxies. ``pages`` has the status of each pod, and ``config`` is the desired configuration."""
+
+    place: Place
+    context: str
+    config: Json
+    primary: str = ""
+    """The name of the federation's primary datacenter."""
+    error: MeshkitError | None = None
+    now: datetime | None = None
+    deployment: Manifest | None = None
+    is_namespace_deleted: bool = False
+    services: Mapping[str, Manifest] = field(default_factory=dict)
+    """The namespace's Services by name. Shared proxies also have the exported ones by ``NAMESPACE/NAME``."""
+    pods: Sequence[Pod] = ()
+    pages: Mapping[str, ProxyStatus] = field(default_factory=dict)
+    silent: Sequence[str] = ()
+    """The started pods whose Envoy doesn't respond."""
+    instances: Sequence[Instance] | None = None
+    intentions: Sequence[Manifest] | None = None
+    isolation: Mapping[str, str] | None = None
+    """The stored outcomes of the isolation test, by exposure."""
+    members: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """The current members of each served headless Service, by exposure, with the reasons why they aren't ready."""
+    records: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """The addresses that DNS has for the members of each called headless Service, by exposure and hostname."""
+    lost_nodes: Sequence[LostNode] = ()
+    """The lost nodes with these proxies, or with the pods of Consul in the same cluster."""
+    unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
+
+    @property
+    def ready(self) -> list[str]:
+        """The names of the ready pods."""
+        return [pod.name for pod in self.pods if pod.ready]
+
+    @property
+    def serving(self) -> dict[str, ProxyStatus]:
+        """The status of each ready pod."""
+        return {pod: self.pages[pod] for pod in self.ready if pod in self.pages}
+
+    @property
+    def withdrawn(self) -> dict[str, str]:
+        """Why pods leave the calls to their siblings."""
+        return {pod: reason for pod, page in self.pages.items() if (reason := page.get("withdrawn"))}
+
+    def is_bypassed(self, pod: str) -> bool:
+        """Return whether other pods get all new calls."""
+        return bool(self.ready) and pod not in self.ready
+
+
+@dataclass(frozen=True)
+class Application:
+    """The pods behind an exposed port, and the first ready addresses as ``HOST:PORT``."""
+
+    pods: Sequence[Manifest] = field(default=(), repr=False)
+    addresses: Sequence[str] = ()
+
+    def find_pods(self, addresses: Collection[str]) -> list[Manifest]:
+        """Return the pods with these addresses."""
+        hosts = {each.rpartition(":")[0] for each in addresses}
+        return [pod for pod in self.pods if get_value(pod, "status.podIP") in hosts]
+
+
+@dataclass(frozen=True)
+class ExposedEvidence:
+    """All data about a path to an exposed port.
+
+    ``connections`` has the result of a connection from the destination's proxy to each address of the application, and
+    ``entrance`` that from the caller's proxy to the imported Service. ``mesh`` is the trace between the mesh probes.
+    ``blocking`` are the NetworkPolicies that keep the source's workload from reaching the proxies.
+    ``gateways`` has the addresses to which each gateway pod of the destination sends connections for the proxies.
+    """
+
+    path: ExposedPath
+    source: Proxies
+    destination: Proxies
+    answer: Json | None = None
+    connections: Mapping[str, str] = field(default_factory=dict)
+    entrance: str = ""
+    mesh: Diagnosis | None = None
+    gateways: Mapping[str, Collection[tuple[str, int]]] = field(default_factory=dict)
+    blocking: Sequence[str] = ()
+    application: Application = Application()
+    gateway_pods: Mapping[str, Sequence[Manifest]] = field(default_factory=dict, repr=False)
+    """The pods of the mesh gateways by datacenter."""
+    repeated: Json | None = None
+    """The answer to a second request after a slow one, with the times of its phases."""
+    direct: Mapping[str, Json] = field(default_factory=dict)
+    """The answer of each address of the application to a request from the destination's proxy."""
+    unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
+
+    @property
+    def sides(self) -> Iterator[tuple[Proxies, Hop]]:
+        """The proxies whose cluster could be read, with their hops."""
+        if self.path.is_exposed and not self.source.error:
+            yield self.source, "source sidecar"
+        if self.path.is_exposed and not self.destination.error and self.path.server != self.path.caller:
+            yield self.destination, "destination sidecar"
+
+    @property
+    def imports(self) -> list[dict[str, DestinationStatus]]:
+        """The report of each calling proxy about this port, by datacenter."""
+        return [page["imports"].get(self.path.key, {}) for page in self.source.serving.values()]
+
+    @property
+    def reports(self) -> list[DestinationStatus]:
+        """The report of each calling proxy about the destination's datacenter."""
+        return [each[name] for each in self.imports if (name := self.path.server.datacenter) in each]
+
+    @property
+    def states(self) -> set[str]:
+        """The states of the port in the destination's datacenter, as the proxies at both ends report them."""
+        own = (page["exports"].get(self.path.key) for page in self.destination.serving.values())
+        return {*(each["state"] for each in self.reports), *filter(None, own)}
+
+    @property
+    def receivers(self) -> list[str]:
+        """The datacenters that get the caller's requests."""
+        return sorted({name for each in self.imports for name, report in each.items() if report["weight"]})
+
+    @property
+    def is_elsewhere(self) -> bool:
+        """Whether only other datacenters get the caller's requests."""
+        return bool(self.receivers) and self.path.server.datacenter not in self.receivers
+
+    @property
+    def avoided(self) -> list[AvoidedPod]:
+        """The application's pods that one of the destination's proxies avoids."""
+        by_port = (page.get("avoided_pods", {}) for page in self.destination.serving.values())
+        return avoided_pods.merge(pod for each in by_port for pod in each.get(self.path.key, ()))
+
+    @property
+    def error(self) -> str:
+        """The reason why the request failed, after ``client``, ``source``, ``destination`` or ``application``."""
+        return str(self.answer["error"]) if self.answer else ""
+
+    @property
+    def refusal(self) -> str:
+        """The error with which the application has refused the test connection, or an empty string."""
+        return self.error.removeprefix(REFUSAL) if self.error.startswith(REFUSAL) else ""
+
+    @property
+    def greeting(self) -> str:
+        """The protocol of an application that has greeted the test connection. Released proxies don't report it."""
+        return str((self.answer or {}).get("greeting", ""))
+
+    @property
+    def needs_jwt(self) -> bool:
+        """Whether the destination's proxy asked for a JWT."""
+        return self.error.startswith(NEEDS_JWT)
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether a datacenter answered without a server error, or asked for a JWT."""
+        return self.needs_jwt or bool(self.answer and not self.error and self.answer["status"] < SERVER_ERROR)
+
+    @property
+    def is_unanswered(self) -> bool:
+        """Whether a proxy was asked to send the test request, and reported no result."""
+        return any(each.name.startswith(REQUEST) for each in self.unavailable)
+
+    @property
+    def is_accepting(self) -> bool:
+        """Whether all tested addresses of the application accepted a connection."""
+        return set(self.connections.values()) == {CONNECTED}
+
+    @property
+    def service(self) -> Manifest | None:
+        """The exposed Service, unless the application is a host outside Kubernetes."""
+        return None if self.path.host else self.destination.services.get(self.path.exposure.service_key)
+
+    @property
+    def publishes_unready(self) -> bool:
+        """Whether the exposed Service's pods get connections before they are ready."""
+        return bool(get_value(self.service, "spec.publishNotReadyAddresses"))
+
+    @property
+    def rtt_s(self) -> float:
+        """The shortest round-trip time that a calling proxy reports, or 0."""
+        return min((each["rtt_s"] for each in self.reports if each["rtt_s"]), default=0.0)
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether the last request to the destination succeeded late."""
+        answer = self.repeated or self.answer
+        if not answer or not self.succeeded or self.is_elsewhere:
+            return False
+        used = [report["rtt_s"] or 0.0 for each in self.imports for report in each.values() if report["weight"]]
+        return bool(answer["seconds"] > SLOW_S + ROUND_TRIPS * max(used, default=self.rtt_s))
+
+    @property
+    def slow_directly(self) -> dict[str, float]:
+        """The seconds after which the application's slow addresses have answered."""
+        return {
+            at: each["seconds"] for at, each in self.direct.items() if not each["error"] and each["seconds"] > SLOW_S
+        }
+
+    @property
+    def failed_directly(self) -> dict[str, Json]:
+        """The failed answers of the application's addresses that accept connections."""
+        connected = {at: each for at, each in self.direct.items() if "connect_s" in each}
+        return {at: each for at, each in connected.items() if has_failed(each)}
+
+    @property
+    def affected(self) -> list[str]:
+        """The application's addresses whose connections fail, or else whose requests fail or are slow."""
+        unconnected = [at for at, result in self.connections.items() if result != CONNECTED]
+        return unconnected or list(self.failed_directly) or list(self.slow_directly)
+
+    def describe_affected(self, affected: Collection[str], tested: Collection[str]) -> str:
+        """Return the end of a finding's text, which names the affected pods if others are unaffected."""
+        others = set(tested).difference(affected)
+        if not affected or not others:
+            return ""
+        pods = self.application.find_pods(affected)
+        text = f"; this affects {len(affected)} of {len(tested)} pods: {', '.join([*map(get_name, pods)] or affected)}"
+        shared = describe_shared(pods, self.application.find_pods(others))
+        return f"{text}; {shared}" if shared else text

@@ -1,0 +1,1 @@
+"""Test connections and requests from a proxy's pod."""

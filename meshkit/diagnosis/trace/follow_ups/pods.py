@@ -1,0 +1,123 @@
+"""Find out why pods are missing, not ready or slow."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import timedelta
+from time import monotonic
+
+from meshkit.base.kubernetes import get_condition, get_containers, get_name, get_value, is_ready, kubectl
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, get_container_statuses, read_events
+from meshkit.diagnosis.trace.follow_ups import logs
+from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
+from meshkit.diagnosis.trace.path_restarts import create_memory_fix
+from meshkit.diagnosis.trace.pod_history import Restart, list_restarts
+
+JUST_NOW = timedelta(minutes=1)
+"""The age up to which an exit explains a failure, although the container runs again."""
+READ_CPU = ("sh", "-c", "cat /sys/fs/cgroup/cpu.stat /sys/fs/cgroup/cpu/cpu.stat 2> /dev/null; true")
+READ_S = 4.0
+THROTTLED_SHARE = 0.25
+"""The threshold of the alert CPUThrottlingHigh in kubernetes-mixin."""
+
+
+def create_command(kube: Kube, pod: Manifest, verb: str) -> str:
+    """Return a kubectl command for a pod, such as ``describe``."""
+    return f"{kubectl(kube.context, pod['metadata']['namespace'])} {verb} pod {get_name(pod)}"
+
+
+def list_pods(kube: Kube, namespace: str, selector: str) -> list[Manifest]:
+    """Return the matching pods that are not being deleted. Ended pods, such as evicted ones, count only if all are."""
+    found = [
+        pod for pod in kube.list("Pod", namespace, selector=selector) if "deletionTimestamp" not in pod["metadata"]
+    ]
+    return [pod for pod in found if get_value(pod, "status.phase") not in ("Failed", "Succeeded")] or found
+
+
+def create_replacement_fix(kube: Kube, pod: Manifest) -> str:
+    """Return the fix that replaces a pod. Offer no command for a pod that Kubernetes would not create again."""
+    if pod["metadata"].get("ownerReferences"):
+        return f"replace the pod: {create_command(kube, pod, 'delete')}"
+    return f"re-create pod {get_name(pod)} from its manifest, because it has no controller"
+
+
+def explain_workload(kube: Kube, ref: Ref, selector: str) -> Conclusion | None:
+    """Return why one of meshkit's Deployments or StatefulSets lacks ready pods."""
+    workload = kube.get(ref)
+    if workload is None:
+        return Conclusion(f"{ref.kind} {ref.name} is missing", f"restore the {ref.kind}: meshkit federate")
+    return explain_replicas(kube, ref.kind, workload) or explain_unready(kube, list_pods(kube, ref.namespace, selector))
+
+
+def explain_replicas(kube: Kube, kind: str, workload: Manifest) -> Conclusion | None:
+    """Return why a workload creates no pods."""
+    name = get_name(workload)
+    command = kubectl(kube.context, workload["metadata"]["namespace"])
+    if workload["spec"].get("replicas") == 0:
+        fix = f"scale it up to its earlier size, as in: {command} scale {kind.lower()} {name} --replicas=1"
+        return Conclusion(f"{kind} {name} has 0 replicas", fix)
+    if message := get_condition(workload, "ReplicaFailure").get("message"):
+        return Conclusion("", f"let {kind} {name} create pods, which Kubernetes refuses: {logs.clean(message)}")
+    return None
+
+
+def explain_unready(kube: Kube, pods: Sequence[Manifest]) -> Conclusion | None:
+    """Return why the first unready pod is not ready."""
+    pod = next((each for each in pods if not is_ready(each)), None)
+    if pod is None:
+        return None
+    if exited := explain_exit(kube, [pod]):
+        return exited
+    namespace = pod["metadata"]["namespace"]
+    if problem := find_problem(kube, PlainCluster(kube.context, kube.context, namespace), pod, PLAIN_PODS):
+        return Conclusion(problem.text, problem.hint)
+    if failed := [each for each in read_events(kube, namespace, get_name(pod)) if each.get("reason") == "Unhealthy"]:
+        fix = f"let the pod pass this probe. Show its settings: {create_command(kube, pod, 'describe')}"
+        return Conclusion(f"pod {get_name(pod)}: {logs.clean(failed[-1].get('message', ''))}", fix)
+    return None
+
+
+def explain_exit(kube: Kube, pods: Sequence[Manifest]) -> Conclusion | None:
+    """Return the exit of a container that is still down or has just restarted, with the end of its log."""
+    now = kube.clock()
+    for pod in pods:
+        running = {each["name"] for each in get_container_statuses(pod) if "running" in each.get("state", ())}
+        for restart in list_restarts(pod, now):
+            if restart.container not in running or restart.age < JUST_NOW:
+                return _describe_exit(kube, restart)
+    return None
+
+
+def _describe_exit(kube: Kube, restart: Restart) -> Conclusion:
+    if restart.is_out_of_memory:
+        return Conclusion(str(restart), create_memory_fix(restart, kube.context))
+    line = logs.read_last_line(kube, restart)
+    text = f"{restart}; its log ends with: {line}" if line else str(restart)
+    return Conclusion(
+        text, f"correct the error with which the container exits: {restart.create_log_command(kube.context)}"
+    )
+
+
+def explain_throttling(kube: Kube, pods: Sequence[Manifest]) -> Conclusion | None:
+    """Return a container that its CPU limit slows down, or rule that out."""
+    for pod in pods:
+        for container in get_containers(pod):
+            limit = get_value(container, "resources.limits.cpu")
+            share = _read_throttled_share(kube, pod, container["name"]) if limit else 0.0
+            name = f"container {container['name']} of pod {get_name(pod)}"
+            if share is None:
+                return Conclusion(f"{name} has a CPU limit of {limit}, but no counters of its throttling")
+            if share > THROTTLED_SHARE:
+                text = f"{name} has reached its CPU limit of {limit} in {share:.0%} of the periods since its start"
+                return Conclusion(text, f"raise the CPU limit of container {container['name']}")
+    return Conclusion("no container often reaches a CPU limit") if pods else None
+
+
+def _read_throttled_share(kube: Kube, pod: Manifest, container: str) -> float | None:
+    with kube.exec(get_name(pod), pod["metadata"]["namespace"], container, READ_CPU) as execution:
+        text = b"\n".join(execution.lines(monotonic() + READ_S, lambda: False))
+    counters = {name: int(value) for name, value in re.findall(rb"nr_(periods|throttled) (\d{1,20})", text)}
+    return counters.get(b"throttled", 0) / counters[b"periods"] if counters.get(b"periods") else None

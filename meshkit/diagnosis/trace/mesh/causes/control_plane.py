@@ -1,0 +1,130 @@
+"""Detect problems of API servers, Consul servers, tokens, replication and gossip.
+
+Existing connections may still work.
+"""
+
+from __future__ import annotations
+
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
+
+CAUSES = Causes[Evidence]("control plane")
+
+
+def _get_reason(evidence: Evidence, name: str, datacenter: str) -> str:
+    error = evidence.find_error(name, datacenter)
+    return f": {error.text}" if error else ""
+
+
+@CAUSES.add(
+    "cluster_unreachable",
+    "meshkit can't reach a cluster's API server",
+    symptom="parts of the path can't be checked, but the mesh itself may work",
+    evidence="requests to the API server in the kubeconfig context fail",
+    fix="check your VPN, credentials and kubeconfig: {kubectl_all} get nodes",
+    severity="note",
+)
+def _detect_unreachable_cluster(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        if not side.reachable:
+            text = f"can't reach the API server of {side.datacenter}"
+            yield Detection(text + _get_reason(evidence, API_SERVER, side.datacenter), side.datacenter)
+
+
+@CAUSES.add(
+    "no_leader",
+    "the Consul servers have no leader",
+    symptom="existing connections work, but registrations, certificates and intentions can't change",
+    evidence="/v1/status/leader returns no address",
+    fix="check that a majority of the servers is running, then read their logs: "
+    "{kubectl} logs -l component=server --prefix --tail 50",
+    severity="suspected",
+)
+def _detect_no_leader(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        if side.consul and not side.consul.leader and not evidence.find_error(LEADER, side.datacenter):
+            yield Detection(f"the Consul servers in {side.datacenter} have no leader", side.datacenter)
+
+
+@CAUSES.add(
+    "servers_unreachable",
+    "no Consul server in a datacenter responds",
+    symptom="Envoys keep their last configuration, and new Envoys get none",
+    evidence="all requests to the API of the Consul servers fail",
+    fix="check that the servers are running: {kubectl} describe statefulsets,pods -l component=server",
+    severity="warning",
+)
+def _detect_unreachable_servers(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        if side.reachable and side.consul is None:
+            text = f"can't reach a Consul server in {side.datacenter}"
+            yield Detection(text + _get_reason(evidence, CONSUL, side.datacenter), side.datacenter)
+
+
+@CAUSES.add(
+    "token_lost",
+    "Consul does not recognize an ACL token that the mesh uses",
+    symptom="Consul rejects new requests with the token, such as registrations, xDS streams and replication",
+    evidence="a token in one of the cluster's Secrets does not exist in Consul",
+    fix="create the token again: meshkit federate",
+    severity="warning",
+)
+def _detect_unknown_token(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        has_replication_problem = side.consul is not None and bool(side.consul.replication)
+        for name in side.unknown_tokens:
+            if name == "replication" and has_replication_problem:
+                continue  # replication_stopped reports it
+            text = f"the Consul servers in {side.datacenter} don't recognize the {name} token"
+            yield Detection(text, side.datacenter)
+
+
+@CAUSES.add(
+    "replication_stopped",
+    "a secondary datacenter does not replicate ACLs from the primary",
+    symptom="the secondary datacenter rejects new tokens and does not apply changed policies",
+    evidence="/v1/acl/replication in the secondary datacenter reports that replication is not running or failed",
+    fix="restore the replication token with meshkit federate. If replication still fails, search the server log: "
+    "{server_logs} | grep -i replicat",
+    severity="warning",
+)
+def _detect_replication_problem(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        if side.consul and side.consul.replication:
+            yield Detection(f"{side.datacenter}: {side.consul.replication}", side.datacenter)
+
+
+@CAUSES.add(
+    "wan_member_failed",
+    "Serf marks a Consul server as failed",
+    symptom="catalog queries across datacenters fail, and changes in the other datacenter don't arrive",
+    evidence="the list of WAN members contains a server with the status failed",
+    fix="fix network and gateway problems first. Consul then recovers within 1 minute, "
+    "or within 15 minutes after a node failure. Check the servers with: meshkit status",
+    severity="warning",
+)
+def _detect_failed_members(evidence: Evidence) -> Detections:
+    lost = set()
+    for side in evidence.sides:
+        lost |= {f"{pod}.{side.datacenter}" for node in side.lost_nodes for pod in node.pods}
+    for side in evidence.sides:
+        members = side.consul.wan if side.consul else {}
+        failed = sorted(name for name, status in members.items() if status == "failed" and name not in lost)
+        if failed:
+            yield Detection(f"{side.datacenter} marks {', '.join(failed)} as failed", side.datacenter)
+
+
+@CAUSES.add(
+    "servers_apart",
+    "the source's Consul servers get no response from the destination's Consul servers",
+    symptom="the source's sidecar does not receive changes of the destination, such as new instances",
+    evidence="a catalog query for the other datacenter fails",
+    fix="find the failing connection between the datacenters: meshkit check",
+    severity="warning",
+)
+def _detect_no_answer_across(evidence: Evidence) -> Detections:
+    view = evidence.source.consul
+    if view and view.peers is None and evidence.route.crosses:
+        here = evidence.source.datacenter
+        there = evidence.destination.datacenter
+        yield Detection(f"the Consul servers in {here} get no response from the Consul servers in {there}", here)

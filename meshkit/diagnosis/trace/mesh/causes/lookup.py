@@ -1,0 +1,230 @@
+"""Detect why a destination can't be found through the Consul catalog, upstreams, the discovery chain or DNS."""
+
+from __future__ import annotations
+
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
+from meshkit.diagnosis.trace.mesh.causes import tokens
+from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, Evidence
+
+MAX_UPSTREAMS = 6
+NO_RESPONSE = frozenset({"timeout_resolve", "timeout_reply", "refused", "unreachable", "no_route"})
+NOT_RESOLVED = NO_RESPONSE | {"name_not_found", "name_no_data", "dns_failed", "dns_refused"}
+
+CAUSES = Causes[Evidence]("lookup")
+
+
+def _get_chain(evidence: Evidence) -> Chain:
+    view = evidence.source.consul
+    return (view.chain if view else None) or Chain()
+
+
+def _is_destination(evidence: Evidence, target: ChainTarget) -> bool:
+    there = evidence.route.destination
+    return (target.service, target.datacenter) == (there.service, there.datacenter)
+
+
+def _get_first_targets(evidence: Evidence) -> tuple[ChainTarget, ...]:
+    """Return the targets that get requests before any failover."""
+    return tuple(target for target in _get_chain(evidence).targets if not target.failover)
+
+
+def _describe_target(target: ChainTarget) -> str:
+    state = "no healthy instance" if target.passing == 0 else "health unknown"
+    return f"{target.datacenter}/{target.service} ({state})"
+
+
+def _is_dns_silent(evidence: Evidence) -> bool:
+    """Return whether no query was answered. "Name not found" is an answer."""
+    found = [evidence.measurements.get(name) for name in (measurement_keys.DNS, measurement_keys.CLUSTER_DNS)]
+    return all(each is not None and each.reason in NO_RESPONSE and each.failed == each.sent for each in found)
+
+
+@CAUSES.add(
+    "source_not_registered",
+    "the source is not in the Consul catalog",
+    symptom="the source has no mesh identity and no sidecar, so it can't send requests through the mesh",
+    evidence="the catalog in the source's datacenter has no instance of the service",
+    fix="check the service name, and that the pod has a sidecar: {kubectl_all} get pods -A | grep {source}",
+)
+def _detect_source_not_registered(evidence: Evidence) -> Detections:
+    view = evidence.source.consul
+    if view and view.instances == () and view.sidecars == ():
+        here = evidence.route.source
+        yield Detection(f"the Consul catalog in {here.datacenter} has no service {here.service}", here.datacenter)
+
+
+@CAUSES.add(
+    "source_sidecar_missing",
+    "the source has no sidecar",
+    hop="source sidecar",
+    symptom="connections to the upstream's port in the source's pod are refused",
+    evidence="the catalog contains the source, but no connect-proxy for it",
+    fix="add the annotation consul.hashicorp.com/connect-inject: 'true' to the source's pod template. "
+    "Find the pod with: {kubectl_all} get pods -A | grep {source}",
+)
+def _detect_source_without_sidecar(evidence: Evidence) -> Detections:
+    view = evidence.source.consul
+    if view and view.instances and view.sidecars == ():
+        text = f"the Consul catalog contains {evidence.route.source}, but no sidecar for it"
+        yield Detection(text, evidence.source.datacenter)
+
+
+@CAUSES.add(
+    "failover_dead",
+    "neither the service nor its failover targets have a healthy instance",
+    symptom="requests fail although failover is configured",
+    evidence="no target of the discovery chain has a passing instance",
+    fix="start an instance of the service, or check the failover targets: "
+    "{consul} config read -kind service-resolver -name {destination}",
+)
+def _detect_dead_failover(evidence: Evidence) -> Detections:
+    failover = [target for target in _get_chain(evidence).targets if target.failover]
+    first = _get_first_targets(evidence)[:1]
+    if not failover or any(target.passing for target in (*first, *failover)):
+        return
+    text = f"no target is known to be healthy: {'; '.join(_describe_target(target) for target in (*first, *failover))}"
+    is_known = all(target.passing == 0 for target in first)
+    yield Detection(text, evidence.source.datacenter, severity=None if is_known else "suspected")
+
+
+@CAUSES.add(
+    "destination_not_registered",
+    "the destination is not in the Consul catalog",
+    symptom="the source's sidecar has no endpoint for the destination, so all requests fail",
+    evidence="the catalog in the destination's datacenter has no instance of the service",
+    fix="check the service name, and that the pod has a sidecar: {kubectl_all} get pods -A | grep {destination}",
+)
+def _detect_destination_not_registered(evidence: Evidence) -> Detections:
+    view = evidence.destination.consul
+    if view and view.instances == () and view.sidecars == () and not request_progress.has_failed_over(evidence):
+        there = evidence.route.destination
+        yield Detection(f"the Consul catalog in {there.datacenter} has no service {there.service}")
+
+
+@CAUSES.add(
+    "upstream_missing",
+    "the source has no upstream for the destination",
+    symptom="no port in the source's pod leads to the destination",
+    evidence="the registration of the source's sidecar lists no upstream for the destination",
+    fix="add this annotation to the source's pod template: consul.hashicorp.com/connect-service-upstreams: "
+    "'{destination}:9000:{destination_dc}'",
+)
+def _detect_missing_upstream(evidence: Evidence) -> Detections:
+    entry = components.find_sidecar(evidence.source)
+    if entry is None or components.find_upstream(evidence.source, evidence.route):
+        return
+    if entry.transparent and not evidence.route.crosses:
+        return  # transparent proxies need upstreams only for other datacenters
+    shown = [f"{u.datacenter or evidence.source.datacenter}/{u.service}" for u in entry.upstreams][:MAX_UPSTREAMS]
+    text = f"{entry.id} has no upstream {evidence.route.destination}; its upstreams: {', '.join(shown) or 'none'}"
+    yield Detection(text, evidence.source.datacenter)
+
+
+@CAUSES.add(
+    "subset_missing",
+    "a resolver sends requests to a subset without healthy instances",
+    symptom="the source's sidecar has no endpoint, even if other instances of the service are healthy",
+    evidence="a target of the discovery chain has a filter that matches no healthy instance, "
+    "or names an undefined subset",
+    fix="correct the subset or its filter. Show the resolver with: "
+    "{consul} config read -kind service-resolver -name {destination}",
+)
+def _detect_missing_subset(evidence: Evidence) -> Detections:
+    chain = _get_chain(evidence)
+    if "subset" in chain.error:
+        yield Detection(f"Consul reports: {chain.error}", evidence.source.datacenter)
+    for target in chain.targets:
+        if target.filter and target.passing == 0 and _has_healthy_sidecar(evidence, target):
+            subset = f"subset {target.subset} of {target.datacenter}/{target.service}"
+            text = f"{subset} has no healthy instance for filter {target.filter}"
+            yield Detection(text, target.datacenter)
+
+
+def _has_healthy_sidecar(evidence: Evidence, target: ChainTarget) -> bool:
+    """Return whether the target has a healthy sidecar if its subset filter is ignored."""
+    if not _is_destination(evidence, target) or evidence.destination.consul is None:
+        return False
+    return any(not entry.critical for entry in evidence.destination.consul.sidecars or ())
+
+
+@CAUSES.add(
+    "chain_invalid",
+    "Consul can't compile the discovery chain",
+    symptom="the source's sidecar keeps its last configuration, or has none",
+    evidence="/v1/discovery-chain returns an error",
+    fix="correct the resolver, router or splitter named in the error. List the resolvers with: "
+    "{consul} config list -kind service-resolver",
+)
+def _detect_invalid_chain(evidence: Evidence) -> Detections:
+    error = _get_chain(evidence).error
+    if error and "subset" not in error and "protocol" not in error:
+        yield Detection(f"Consul reports: {error}", evidence.source.datacenter)
+
+
+@CAUSES.add(
+    "redirect_dead",
+    "a resolver, router or splitter sends requests to a target without healthy instances",
+    symptom="some or all requests fail, even if the original service is healthy",
+    evidence="a target of the discovery chain is another service or datacenter and has no passing instances",
+    fix="correct the target in the resolver, router or splitter of {destination}. Show the resolver with: "
+    "{consul} config read -kind service-resolver -name {destination}",
+)
+def _detect_dead_redirect(evidence: Evidence) -> Detections:
+    """Report unavailable targets other than the destination. With a router or splitter, only some requests fail."""
+    targets = _get_first_targets(evidence)
+    is_only_target = len({(target.service, target.datacenter) for target in targets}) == 1
+    verb = "redirects" if is_only_target else "sends some"
+    for target in targets:
+        if target.passing or _is_destination(evidence, target):
+            continue
+        if target.passing is None and evidence.succeeded:
+            continue  # the number of healthy instances is unknown
+        severity: Severity | None = "warning" if evidence.succeeded and not is_only_target else "suspected"
+        if is_only_target and target.passing == 0:
+            severity = None
+        text = f"Consul {verb} requests for {evidence.route.destination.service} to {_describe_target(target)}"
+        yield Detection(text, evidence.source.datacenter, severity=severity)
+
+
+@CAUSES.add(
+    "cluster_dns_down",
+    "the cluster's DNS server does not answer",
+    symptom="pods can't resolve any name; existing connections work, "
+    "but restarted Consul pods can't find their servers",
+    evidence="DNS lookups of cluster names and .consul names from the probe's pod get no response",
+    fix="check the DNS pods: {kubectl_all} -n kube-system get pods,endpointslices -l k8s-app=kube-dns",
+    severity="warning",
+)
+def _detect_dns_down(evidence: Evidence) -> Detections:
+    if _is_dns_silent(evidence):
+        reason = evidence.measurements[measurement_keys.CLUSTER_DNS].reason
+        text = f"the DNS server of {evidence.source.datacenter} does not answer any query: {reason}"
+        yield Detection(text, evidence.source.datacenter, severity="error" if evidence.by_name else None)
+
+
+@CAUSES.add(
+    "dns_not_forwarded",
+    "the cluster's DNS server does not resolve .consul names",
+    symptom="programs that look up services by DNS name fail, but upstreams of sidecars work",
+    evidence="a DNS lookup from the probe's pod fails. "
+    "This is an error with --by-name, and a warning if the cluster's DNS forwards the zone consul",
+    fix="forward the zone consul to Consul: meshkit dns enable",
+    severity="warning",
+)
+def _detect_dns_not_forwarded(evidence: Evidence) -> Detections:
+    """Report failed lookups of .consul names if the source uses such names or the cluster's DNS forwards them."""
+    found = evidence.measurements.get(measurement_keys.DNS)
+    here = evidence.source
+    if found is None or found.reason not in NOT_RESOLVED or _is_dns_silent(evidence):
+        return
+    if not (evidence.by_name or here.dns_forwards) or tokens.is_dns_denied(evidence):
+        return
+    severity: Severity | None = "error" if evidence.by_name else None
+    text = f"DNS lookups of .consul names in {here.datacenter} fail: {found.reason}"
+    if here.dns_forwards is not None:
+        text += (
+            "; the cluster's DNS forwards the zone consul" if here.dns_forwards else "; no zone consul is configured"
+        )
+    fix = "find out why lookups fail: meshkit dns status" if here.dns_forwards else ""
+    yield Detection(text, here.datacenter, severity=severity, fix=fix)

@@ -1,0 +1,238 @@
+"""Detect requests that an Envoy answers or rejects by itself, and name the reason.
+
+See https://www.envoyproxy.io/docs/envoy/v1.36.4/configuration/observability/access_log/usage for the response flags.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from meshkit.base.redaction.messages import shorten
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT
+from meshkit.mesh.consul.envoy_proxy import Proxy
+
+MAX_BODY_LENGTH = 160
+USUAL_FILTERS = ("router", "rbac", "grpc_stats", "grpc_http1_bridge", "header_to_metadata")
+"""The ends of the names of HTTP filters that Consul adds without an extension."""
+
+
+@dataclass(frozen=True)
+class Reason:
+    """Why an Envoy responds by itself. It shows in a counter with one of these ends, or in the response's body."""
+
+    code: str
+    text: str
+    counters: tuple[str, ...]
+    bodies: tuple[str, ...] = ()
+
+
+REASONS = (
+    Reason(
+        code="fault_injected",
+        text="its fault filter aborts requests",
+        counters=("fault.aborts_injected",),
+        bodies=("fault filter abort",),
+    ),
+    Reason(
+        code="rate_limited",
+        text="a rate limit is reached",
+        counters=(".rate_limited", ".over_limit"),
+        bodies=("local_rate_limited",),
+    ),
+    Reason(
+        code="authorization_denied", text="it requires a valid JWT", counters=("jwt_authn.denied",), bodies=("Jwt ",)
+    ),
+    Reason("authorization_denied", "its authorization service does not respond", ("ext_authz.error",)),
+    Reason("authorization_denied", "its authorization service denies the request", ("ext_authz.denied",)),
+    Reason("route_missing", "no route matches the request", (".no_route",)),
+    Reason("route_missing", "the route leads to a cluster that does not exist", (".no_cluster",)),
+    Reason(
+        code="rbac_denied",
+        text="its RBAC filter denies the request",
+        counters=("rbac.denied",),
+        bodies=("RBAC: access denied",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="it has no healthy endpoint",
+        counters=(".upstream_cx_none_healthy",),
+        bodies=("no healthy upstream",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="a circuit breaker is open",
+        counters=("_overflow",),
+        bodies=("reset reason: overflow",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="the response is not valid HTTP",
+        counters=(".upstream_cx_protocol_error",),
+        bodies=("protocol error",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="it can't connect to the next hop",
+        counters=(".upstream_cx_connect_fail",),
+        bodies=("connection fail",),
+    ),
+    Reason(
+        code="upstream_failed",
+        text="the next hop closed or reset the connection",
+        counters=(".upstream_rq_rx_reset", ".upstream_cx_destroy_remote_with_active_rq"),
+        bodies=("upstream connect error",),
+    ),
+)
+UNKNOWN = Reason("envoy_reply", "", ())
+
+FILTER_CODES = frozenset({"rate_limited", "authorization_denied"})
+"""Reasons for which a network filter closes connections without a response."""
+
+EXTENSIONS = (
+    "EnvoyExtensions and escape hatches in service-defaults, proxy-defaults and the sidecar's registration. List the "
+    "service-defaults with: {consul} config list -kind service-defaults"
+)
+OWN_RESPONSE = "a sidecar responded by itself"
+
+CAUSES = Causes[Evidence]("source sidecar")
+SYMPTOMS = Causes[Evidence]("destination sidecar")
+"""Responses that most broken paths lead to. A trace reports them only if it finds no other cause."""
+
+
+def _find_replies(evidence: Evidence, code: str) -> Detections:
+    request = evidence.request
+    answering = responder.find_responder(evidence)
+    if request is None:
+        return
+    for proxy, side, hop in components.envoys(evidence):
+        if hop == answering:
+            reason = _find_reason(evidence, proxy, hop)
+            body = f" ({shorten(request.body, MAX_BODY_LENGTH)})" if request.body else ""
+            text = f"{proxy.id} in pod {proxy.pod} returned status {request.status}{body} by itself"
+            if reason.code == code:
+                why = f", because {reason.text}" if reason.text else _describe_filters(evidence, hop)
+                yield Detection(text + why, side.datacenter, hop)
+        elif request.ended == "closed" and code in FILTER_CODES:
+            counted = [name for name in proxy.counters if not name.startswith("http.") and not proxy.is_busy(name)]
+            for reason in REASONS:
+                if reason.code == code and any(_has_end(name, reason) for name in counted):
+                    yield Detection(f"{proxy.id} closed the connection, because {reason.text}", side.datacenter, hop)
+
+
+def _find_reason(evidence: Evidence, proxy: Proxy, hop: Hop) -> Reason:
+    """Return the reason in the response's body, or else in counters that other requests rarely increase."""
+    body = evidence.request.body if evidence.request else ""
+    for timeout in (*timeouts.list_request_timeouts(evidence), *timeouts.list_connect_timeouts(evidence)):
+        if timeout.hop == hop and (timeout.name != CONNECT_TIMEOUT or "timeout" in body):
+            return Reason("upstream_failed", f"the next hop did not respond within the {timeout}", ())
+    listener = responder.find_listener(evidence, hop)
+    used = (
+        *(f"cluster.{cluster.name}." for cluster in request_progress.find_target_clusters(proxy, evidence)),
+        *((listener.prefix,) if listener else ()),
+    )
+    counted = [name for name in proxy.counters if name.startswith(used) or not name.startswith(("cluster.", "http."))]
+    in_body = (reason for reason in REASONS if any(text in body for text in reason.bodies))
+    in_counters = (
+        reason for name in sorted(counted, key=proxy.is_busy) for reason in REASONS if _has_end(name, reason)
+    )
+    return next(in_body, None) or next(in_counters, UNKNOWN)
+
+
+def _has_end(counter: str, reason: Reason) -> bool:
+    """Return whether a counter shows a reason. Filters can have a prefix of their own before the counter's name."""
+    parts = counter.split(".")
+    return counter.endswith(reason.counters) or ".".join((*parts[-3:-2], parts[-1])) in reason.counters
+
+
+def _describe_filters(evidence: Evidence, hop: Hop) -> str:
+    listener = responder.find_listener(evidence, hop)
+    unusual = [name for name in listener.filters if not name.endswith(USUAL_FILTERS)] if listener else []
+    return f"; it has these additional filters: {', '.join(unusual)}" if unusual else ""
+
+
+@CAUSES.add(
+    "route_missing",
+    "a sidecar has no route for the request",
+    symptom="the sidecar returns 404 or 503 (response flag NR or NC)",
+    evidence=f"{OWN_RESPONSE}, and no_route or no_cluster increased",
+    fix="trace another URL path with --path, or correct the routes in the service-router or escape hatch. "
+    "List the routers with: {consul} config list -kind service-router",
+)
+def _detect_route_missing(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "route_missing")
+
+
+@CAUSES.add(
+    "rate_limited",
+    "an Envoy has reached a rate limit",
+    hop="destination sidecar",
+    symptom="the Envoy returns 429 or closes the connection (response flag RL)",
+    evidence="rate_limited or over_limit increased during the tagged request",
+    fix=f"send fewer requests, or raise the limit. Check RateLimits, {EXTENSIONS}",
+)
+def _detect_rate_limited(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "rate_limited")
+
+
+@CAUSES.add(
+    "fault_injected",
+    "a sidecar injects faults",
+    symptom="the sidecar returns the configured status (response flag FI)",
+    evidence=f"{OWN_RESPONSE}, and fault.aborts_injected increased",
+    fix=f"remove the fault filter. Check {EXTENSIONS}",
+)
+def _detect_fault_injected(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "fault_injected")
+
+
+@CAUSES.add(
+    "authorization_denied",
+    "a sidecar's JWT filter or authorization service rejects the request",
+    hop="destination sidecar",
+    symptom="the sidecar returns 401 or 403, or closes the connection (response flag UAEX). "
+    "Requests with credentials may work",
+    evidence="a counter of the filter jwt_authn or ext_authz increased during the tagged request",
+    fix=f"send credentials with --header. If that fails too, check the authorization service in {EXTENSIONS}",
+)
+def _detect_authorization_denied(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "authorization_denied")
+
+
+@CAUSES.add(
+    "envoy_reply",
+    "a sidecar responds instead of the service",
+    symptom="clients get a response, but the service receives no request",
+    evidence=f"{OWN_RESPONSE} for another reason, such as a Lua or Wasm filter, a redirect or a fixed response",
+    fix=f"find the filter or route that responds. Check {EXTENSIONS}",
+)
+def _detect_envoy_reply(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "envoy_reply")
+
+
+@SYMPTOMS.add(
+    "rbac_denied",
+    "a sidecar's RBAC filter denies the request",
+    symptom="the sidecar returns 403",
+    evidence=f"{OWN_RESPONSE}, rbac.denied increased, and no other cause explains it",
+    fix="check the intentions of all services to which the request can be routed: meshkit intentions",
+    severity="suspected",
+)
+def _detect_rbac_denied(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "rbac_denied")
+
+
+@SYMPTOMS.add(
+    "upstream_failed",
+    "a sidecar returns an error, because it got no valid response from the next hop",
+    hop="source sidecar",
+    symptom="the sidecar returns 502, 503 or 504 (response flag UF, UC, UR, UH, UO, UT or UPE)",
+    evidence=f"{OWN_RESPONSE}, a counter of failed connections or requests increased, and no other cause explains it",
+    fix="search the Envoy's log at the time of the request: {pod_logs}",
+    severity="suspected",
+)
+def _detect_upstream_failed(evidence: Evidence) -> Detections:
+    return _find_replies(evidence, "upstream_failed")

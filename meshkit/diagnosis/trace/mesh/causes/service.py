@@ -1,0 +1,291 @@
+"""Detect problems of the destination: wrong port or protocol, failed health checks, errors and slow responses."""
+
+from __future__ import annotations
+
+from meshkit.base.redaction.messages import shorten
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, responder, timeouts
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.mesh.consul.envoy import ADMIN_PORT
+
+SLOW_S = 1.0
+"""Minimum response time of a slow service in seconds, without the time that the network needs."""
+
+READY_PORT = 20200
+"""The port of Envoy's readiness probe."""
+
+LOOPBACK = frozenset({"127.0.0.1", "::1"})
+ALL_ADDRESSES = frozenset({"0.0.0.0", "::", "0:0:0:0:0:0:0:0"})  # noqa: S104 - addresses that others listen on
+ROUTE_TIMEOUT = "upstream request timeout"
+ENVOY_ERRORS = frozenset({"upstream connect error", "no healthy upstream", ROUTE_TIMEOUT})
+READ_LOG = "follow the server's error, and read its log: {pod_logs}"
+MAX_OUTPUT_LENGTH = 160
+RECEIVED = ("cluster.local_app.", "upstream_cx_rx_bytes_total")
+
+Sockets = frozenset[tuple[str, int]]
+
+SIDECAR_CLOSES = "the sidecar closes the connection or returns 503, because it can't reach the service"
+SOCKETS = "the pod's listening sockets don't include the sidecar's target"
+
+CAUSES = Causes[Evidence]("service")
+
+
+def _find_target(evidence: Evidence) -> tuple[str, int] | None:
+    """Return the address to which the sidecar forwards requests. Read it from Envoy or else from the catalog."""
+    proxy = evidence.destination.sidecar
+    entry = components.find_sidecar(evidence.destination)
+    cluster = proxy.clusters.get(request_progress.LOCAL_APP) if proxy else None
+    if cluster and cluster.endpoints:
+        return cluster.endpoints[0][:2] if cluster.endpoints[0][1] else None  # Unix sockets have no port
+    return entry.local if entry and entry.local[1] else None
+
+
+def _find_sockets(evidence: Evidence) -> Sockets | None:
+    """Return the sockets on which the pod's programs other than Envoy listen."""
+    pod = evidence.destination.pod
+    proxy = evidence.destination.sidecar
+    entry = components.find_sidecar(evidence.destination)
+    if pod is None or pod.listening is None:
+        return None
+    own = {port for _, port in proxy.listeners.values()} if proxy else set()
+    own |= {ADMIN_PORT, READY_PORT} | ({entry.port} if entry else set())
+    return frozenset((address, port) for address, port in pod.listening if port not in own)
+
+
+def _find_mismatch(evidence: Evidence) -> tuple[str, int, Sockets] | None:
+    """Return the sidecar's target and the listening sockets if no program listens on the target."""
+    target = _find_target(evidence)
+    sockets = _find_sockets(evidence)
+    if target is None or sockets is None:
+        return None
+    address, port = target
+    hosts = ALL_ADDRESSES | (LOOPBACK if address in LOOPBACK else {address})
+    is_listening = any(bound_port == port and host in hosts for host, bound_port in sockets)
+    return None if is_listening else (address, port, sockets)
+
+
+def _get_failed_containers(evidence: Evidence) -> tuple[str, ...]:
+    """Return why the destination's pod is not ready, for example because a container has failed."""
+    return evidence.destination.pod.not_ready_reasons if evidence.destination.pod else ()
+
+
+def _has_reached_service(evidence: Evidence) -> bool:
+    """Return whether the sidecar forwarded the request.
+
+    After a failed handshake, the counters don't show this, because the sidecar connects to the service anyway.
+    """
+    proxy = evidence.destination.sidecar
+    local = proxy.clusters.get(request_progress.LOCAL_APP) if proxy else None
+    return not request_progress.find_tls_faults(evidence) and request_progress.has_connected(proxy, local)
+
+
+def _get_protocol(evidence: Evidence) -> str:
+    chain = evidence.source.chain
+    return chain.protocol if chain else "tcp"
+
+
+def is_too_slow_for(evidence: Evidence, timeout: timeouts.Timeout) -> bool:
+    """Return whether a timeout expired because the service is slow, and not because the timeout is short."""
+    proxy = evidence.destination.sidecar
+    has_answered = proxy is not None and proxy.growth(*RECEIVED) > 0
+    return timeout.seconds >= SLOW_S and _has_reached_service(evidence) and not has_answered
+
+
+@CAUSES.add(
+    "health_critical",
+    "all instances of the destination fail a Consul health check",
+    symptom="Consul removes the service from the configuration of all Envoys, so the Envoys have no endpoint",
+    evidence="each of the destination's instances has a critical health check in the Consul catalog",
+    fix="fix the problem that the health check reports. Show the pod with: {describe_pod}",
+)
+def _detect_critical(evidence: Evidence) -> Detections:
+    view = evidence.destination.consul
+    groups = [group for group in (view.instances, view.sidecars) if group] if view else []
+    if not any(all(entry.critical for entry in group) for group in groups):
+        return
+    check = next(entry.critical[0] for group in groups for entry in group if entry.critical)
+    output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
+    yield Detection(f"all instances of {evidence.route.destination.service} fail the check {check.name}{output}")
+
+
+@CAUSES.add(
+    "wrong_port",
+    "the sidecar forwards requests to a port on which the service does not listen",
+    symptom=SIDECAR_CLOSES,
+    evidence=SOCKETS,
+    fix="set the service's port with this annotation on its pod template: consul.hashicorp.com/connect-service-port: "
+    "'{port}'",
+)
+def _detect_wrong_port(evidence: Evidence) -> Detections:
+    if mismatch := _find_mismatch(evidence):
+        _, port, sockets = mismatch
+        others = sorted({at for _, at in sockets})
+        if others and port not in others and not _get_failed_containers(evidence):
+            text = f"the sidecar forwards to port {port}, but the pod listens on {', '.join(map(str, others))}"
+            yield Detection(text, names={"port": str(others[0])})
+
+
+@CAUSES.add(
+    "service_loopback_only",
+    "the service listens on loopback, but its sidecar forwards to another address",
+    symptom=SIDECAR_CLOSES,
+    evidence=SOCKETS,
+    fix="set the sidecar's LocalServiceAddress to 127.0.0.1, or let the service listen on all addresses",
+)
+def _detect_loopback_only(evidence: Evidence) -> Detections:
+    if mismatch := _find_mismatch(evidence):
+        address, port, sockets = mismatch
+        if any(at == port and host in LOOPBACK for host, at in sockets):
+            yield Detection(f"the service listens only on loopback, but the sidecar forwards to {address}:{port}")
+
+
+@CAUSES.add(
+    "service_not_on_loopback",
+    "the service does not listen on loopback, to which its sidecar forwards requests",
+    symptom=SIDECAR_CLOSES,
+    evidence=SOCKETS,
+    fix="let the service listen on 127.0.0.1 or on all addresses, or set LocalServiceAddress to the pod's address",
+)
+def _detect_not_on_loopback(evidence: Evidence) -> Detections:
+    if mismatch := _find_mismatch(evidence):
+        address, port, sockets = mismatch
+        hosts = sorted(host for host, at in sockets if at == port and host not in LOOPBACK)
+        if hosts and address in LOOPBACK:
+            yield Detection(f"the sidecar forwards to {address}:{port}, but the service listens only on {hosts[0]}")
+
+
+@CAUSES.add(
+    "service_not_listening",
+    "the service is not listening",
+    symptom=SIDECAR_CLOSES,
+    evidence="only Envoy listens in the pod, or the pod is not ready and does not listen on the service's port",
+    fix="check whether the service has started: {pod_logs}",
+)
+def _detect_not_listening(evidence: Evidence) -> Detections:
+    if mismatch := _find_mismatch(evidence):
+        _, port, sockets = mismatch
+        failed = _get_failed_containers(evidence)
+        if failed and all(at != port for _, at in sockets):
+            yield Detection(f"no program listens on port {port}, and the pod is not ready: {'; '.join(failed)}")
+        elif not sockets:
+            yield Detection(f"the sidecar forwards to port {port}, but no program in the pod is listening")
+
+
+@CAUSES.add(
+    "protocol_mismatch",
+    "the service's protocol is configured incorrectly in Consul",
+    symptom="connections are reset or end with status 502 or 503 (response flag UPE)",
+    evidence="Consul or the destination's sidecar reports protocol errors, "
+    "or the two ends of the path use different protocols",
+    fix="correct Protocol in the destination's service-defaults. Show the current entry with: "
+    "{consul} config read -kind service-defaults -name {destination}",
+)
+def _detect_wrong_protocol(evidence: Evidence) -> Detections:
+    proxy = evidence.destination.sidecar
+    there = evidence.route.destination
+    chain = evidence.source.chain
+    if chain and "protocol" in chain.error:
+        yield Detection(f"Consul reports: {chain.error}", evidence.source.datacenter, "lookup")
+        return
+    protocol = _get_protocol(evidence)
+    if proxy and proxy.growth("cluster.local_app.", "protocol_error"):
+        yield Detection(f"{there.service} is registered with protocol {protocol}, but responds with another protocol")
+        return
+    if proxy and chain and not chain.error and proxy.http != (protocol != "tcp"):
+        expected = "HTTP" if proxy.http else "TCP"
+        text = f"the source's datacenter uses {protocol} for {there.service}, whose sidecar expects {expected}"
+        yield Detection(text, hop="destination sidecar")
+
+
+@CAUSES.add(
+    "service_closes",
+    "the service closes connections without a response",
+    symptom="clients get an empty reply (response flag UC)",
+    evidence="the sidecar connected to the service, but received no data",
+    fix="search the service's log at the time of the request: {pod_logs}",
+)
+def _detect_closed(evidence: Evidence) -> Detections:
+    request = evidence.request
+    proxy = evidence.destination.sidecar
+    expired = (*timeouts.list_request_timeouts(evidence), *timeouts.list_connect_timeouts(evidence))
+    if request is None or not _has_reached_service(evidence) or expired:
+        return
+    is_reset = proxy and proxy.growth("cluster.local_app.", "upstream_cx_destroy_remote_with_active_rq")
+    if request.ended != "closed" and not (is_reset and responder.find_responder(evidence)):
+        return
+    if not (proxy and proxy.growth(*RECEIVED)) and not request_progress.has_denied(proxy):
+        hint = "; meshkit sent an HTTP request, which the service may not support"
+        text = "the service accepted the connection and closed it without a response"
+        yield Detection(text + (hint if _get_protocol(evidence) == "tcp" else ""))
+
+
+@CAUSES.add(
+    "service_errors",
+    "the service returns an error",
+    symptom="requests get a response with status 5xx from the service itself, not from Envoy",
+    evidence="the response to the tagged request has status 5xx, or a server such as MySQL refuses the client",
+    fix="trace another URL path with --path, or search the service's log at the time of the request: {pod_logs}",
+)
+def _detect_error(evidence: Evidence) -> Detections:
+    request = evidence.request
+    proxy = evidence.destination.sidecar
+    if request and request.refusal:
+        yield Detection(f"the service refused the connection: {request.refusal}", fix=READ_LOG)
+    if request is None or request.status < SERVER_ERROR or responder.find_responder(evidence):
+        return
+    text = f"the service returned HTTP status {request.status}"
+    if not any(error in request.head for error in ENVOY_ERRORS):
+        if _has_reached_service(evidence):
+            yield Detection(text)
+    elif proxy and proxy.growth(*RECEIVED):
+        has_counted = request.is_forwarded and proxy.growth("cluster.local_app.", f"upstream_rq_{request.status}")
+        is_certain = has_counted and evidence.destination.has_one_sidecar
+        if is_certain or not proxy.is_busy("cluster.local_app.", "upstream_cx_total"):
+            yield Detection(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
+
+
+@CAUSES.add(
+    "service_slow",
+    "the service responds slowly",
+    symptom="requests are slow or time out",
+    evidence="the tagged request reached the service, but the response took over a second or did not arrive",
+    fix="check the services that the pod calls, and compare the pod's CPU and memory usage with its limits: "
+    "{describe_pod}",
+)
+def _detect_slow(evidence: Evidence) -> Detections:
+    request = evidence.request
+    proxy = evidence.destination.sidecar
+    if request is None or not _has_reached_service(evidence):
+        return
+    has_answered = proxy is not None and proxy.growth(*RECEIVED) > 0
+    expired = next((each for each in timeouts.list_request_timeouts(evidence) if is_too_slow_for(evidence, each)), None)
+    has_timed_out = request.ended == "timeout" or ROUTE_TIMEOUT in request.head
+    is_short = expired is None and any(timeouts.list_request_timeouts(evidence))
+    if (
+        (expired or has_timed_out) and not has_answered and not is_short
+    ):  # otherwise the response was lost on the network
+        who = "" if request.ended == "timeout" else "; then Envoy stopped waiting"
+        who = f"; then {expired.proxy.id} ended the request after its {expired}" if expired else who
+        yield Detection(f"the service received the request, but did not respond within {request.took_s:.1f} s{who}")
+    handshake = evidence.measurements.get(measurement_keys.END_TO_END)
+    network_s = 3 * handshake.total_s if handshake and handshake.total_s else 0.0
+    if request.ended == "answered" and not responder.find_responder(evidence) and request.took_s - network_s > SLOW_S:
+        yield Detection(f"the response took {request.took_s:.1f} s, of which the network took about {network_s:.1f} s")
+
+
+@CAUSES.add(
+    "service_refuses",
+    "the sidecar can't connect to the service",
+    symptom=SIDECAR_CLOSES,
+    evidence="upstream_cx_connect_fail of the cluster local_app increased during the tagged request",
+    fix="check whether the service has started and on which port it listens: {pod_logs}",
+    severity="suspected",
+)
+def _detect_refused(evidence: Evidence) -> Detections:
+    """Find failed connections to the service in Envoy's counters, in case the pod's sockets could not be read."""
+    proxy = evidence.destination.sidecar
+    if request_progress.has_failed_connection(proxy, proxy.clusters.get(request_progress.LOCAL_APP) if proxy else None):
+        target = _find_target(evidence)
+        where = f" at {target[0]}:{target[1]}" if target else ""
+        yield Detection(f"the sidecar can't connect to the service{where}")

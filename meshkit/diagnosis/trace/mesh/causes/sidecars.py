@@ -1,0 +1,306 @@
+"""Detect sidecars and other Envoys that are missing, down, hanging, overloaded or without an endpoint."""
+
+from __future__ import annotations
+
+from meshkit.base.errors import DeadlineError
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
+from meshkit.diagnosis.trace.mesh.components import envoys, find_failed, list_sidecars
+from meshkit.diagnosis.trace.mesh.evidence import DESTINATION_POD, SOURCE_POD, ConsulView, Evidence, Instance
+from meshkit.mesh.consul.envoy import CONTAINERS
+from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.consul.gateway_refusals import OUT_OF_MEMORY
+from meshkit.mesh.consul.names import service_sni
+
+SERF_CHECK = "Serf Health Status"
+"""The health check that Consul adds to nodes with a client agent."""
+
+PROBES: dict[Hop, tuple[str, str]] = {
+    "source gateway": (measurement_keys.SOURCE_GATEWAY, measurement_keys.END_TO_END),
+    "destination gateway": (measurement_keys.DESTINATION_GATEWAY, measurement_keys.AT_OWN_GATEWAY),
+    "destination sidecar": (measurement_keys.SIDECAR, measurement_keys.AT_SIDECAR),
+}
+"""For each hop, the measurement keys of a connection to its Envoy and of a TLS handshake with the Envoy."""
+
+REQUEST_OVERFLOWS = ("upstream_rq_pending_overflow", "upstream_rq_active_overflow")
+OVERFLOWS = ("upstream_cx_overflow", "downstream_cx_overflow", "limited_connections", OUT_OF_MEMORY, *REQUEST_OVERFLOWS)
+RAISE_REQUEST_LIMITS = (
+    "raise Limits.MaxConcurrentRequests and Limits.MaxPendingRequests of the upstream in service-defaults of {source} "
+    "or in the upstream's registration"
+)
+
+CAUSES = Causes[Evidence]("destination sidecar")
+
+
+@CAUSES.add(
+    "sidecar_missing",
+    "the destination has no sidecar",
+    symptom="requests fail, because other Envoys have no endpoint for the service",
+    evidence="the catalog contains the destination, but no connect-proxy for it",
+    fix="add the annotation consul.hashicorp.com/connect-inject: 'true' to the destination's pod template. "
+    "Find the pod with: {kubectl_all} get pods -A | grep {destination}",
+)
+def _detect_missing(evidence: Evidence) -> Detections:
+    view = evidence.destination.consul
+    if view and view.instances and view.sidecars == ():
+        yield Detection(f"the Consul catalog contains {evidence.route.destination}, but no sidecar for it")
+
+
+@CAUSES.add(
+    "sidecar_address_stale",
+    "a sidecar is registered with the address of a pod that no longer exists",
+    symptom="connections to the sidecar time out",
+    evidence="no pod in the cluster has the address from the Consul catalog",
+    fix="deregister service {id} of node {node} from the Consul catalog, "
+    "then restart the service's pods so that they register again",
+)
+def _detect_stale_address(evidence: Evidence) -> Detections:
+    for side, hop in list_sidecars(evidence):
+        entry = components.find_sidecar(side)
+        pod_source = SOURCE_POD if hop == "source sidecar" else DESTINATION_POD
+        found = evidence.measurements.get(measurement_keys.SIDECAR) if side is evidence.destination else None
+        if (found and found.ok) or (entry and _has_live_agent(entry)):
+            continue  # the sidecar runs on a machine outside Kubernetes
+        if entry and side.reachable and side.pod is None and not evidence.find_error(pod_source):
+            text = f"{entry.id} is registered at {entry.address}, but no pod in {side.datacenter} has this address"
+            yield Detection(text, side.datacenter, hop, {"id": entry.id, "node": entry.node})
+
+
+def _has_live_agent(entry: Instance) -> bool:
+    return any(check.name == SERF_CHECK and check.status == "passing" for check in entry.checks)
+
+
+@CAUSES.add(
+    "sidecar_down",
+    "a sidecar is not running",
+    symptom="connections to the sidecar's port are refused",
+    evidence="the sidecar's container has failed, or no process listens on the sidecar's port",
+    fix="find out why the sidecar's container does not start: {describe_pod}",
+)
+def _detect_down(evidence: Evidence) -> Detections:
+    for side, hop in list_sidecars(evidence):
+        pod = side.pod
+        entry = components.find_sidecar(side)
+        if pod is None or entry is None or side.sidecar is not None:
+            continue
+        is_closed = pod.listening is not None and not any(port == entry.port for _, port in pod.listening)
+        has_failed = any(reason.partition(":")[0] in CONTAINERS for reason in pod.not_ready_reasons)
+        if is_closed or (has_failed and not pod.ready):
+            why = "; ".join(pod.not_ready_reasons) or f"no process listens on port {entry.port}"
+            yield Detection(f"no Envoy is running in pod {pod.name}: {why}", side.datacenter, hop)
+
+
+@CAUSES.add(
+    "envoy_hangs",
+    "an Envoy accepts connections but does not respond",
+    symptom="connections are established, then requests time out",
+    evidence="requests to the admin interface fail, and so do TLS handshakes or the tagged request",
+    fix="delete the pod to restart the Envoy. Show the Envoy's CPU and memory limits with: {describe_pod}",
+)
+def _detect_hanging(evidence: Evidence) -> Detections:
+    """Report Envoys that accept connections, but respond neither to admin requests nor to TLS handshakes."""
+    source = evidence.source
+    destination = evidence.destination
+    found = evidence.measurements
+    readable = {hop for _, _, hop in envoys(evidence)}
+    for hop, (connection, handshake) in PROBES.items():
+        error = evidence.find_error(hop)
+        connected = found.get(connection)
+        shaken = found.get(handshake)
+        if hop in readable or error is None or not (connected and connected.ok and shaken):
+            continue
+        datacenter = (source if hop == "source gateway" else destination).datacenter
+        if shaken.reason == "timeout_tls":
+            text = f"the Envoy of the {hop} accepts connections, but its admin interface and TLS handshakes time out"
+            yield Detection(text, datacenter, hop)
+        elif "gateway" in hop and shaken.reason == "refused" and isinstance(error, DeadlineError):
+            text = f"the admin interface of the {hop} timed out, and then the gateway's Service refused connections"
+            yield Detection(text, datacenter, hop)
+    # The other Envoy shows that port forwards to this cluster work.
+    other = source.gateway if evidence.route.crosses else destination.sidecar
+    has_timed_out = evidence.request is not None and evidence.request.ended == "timeout"
+    if other and not source.sidecar and evidence.find_error("source sidecar") and has_timed_out:
+        text = "the source's Envoy responds neither to the request nor on its admin interface"
+        yield Detection(text, source.datacenter, "source sidecar", severity="suspected")  # admin may only be slow
+
+
+@CAUSES.add(
+    "sidecar_wrong_port",
+    "a sidecar is registered with the wrong port",
+    symptom="connections to the sidecar are refused",
+    evidence="the port in the Consul catalog differs from the port of the Envoy's public listener",
+    fix="register the sidecar with port {port}",
+)
+def _detect_wrong_port(evidence: Evidence) -> Detections:
+    for side, hop in list_sidecars(evidence):
+        entry = components.find_sidecar(side)
+        proxy = side.sidecar
+        public = [at for name, at in proxy.listeners.items() if name.startswith("public_listener")] if proxy else []
+        if entry and public and all(port != entry.port for _, port in public):
+            text = f"{entry.id} is registered with port {entry.port}, but its Envoy listens on {public[0][1]}"
+            yield Detection(text, side.datacenter, hop, {"port": str(public[0][1])})
+
+
+@CAUSES.add(
+    "connection_limit",
+    "an Envoy has reached its limit of connections or requests",
+    hop="source sidecar",
+    symptom="new requests fail immediately (response flag UO), but existing connections work",
+    evidence="a counter of rejected connections, such as upstream_cx_overflow, increased during the tagged request",
+    fix="raise Limits.MaxConnections of the upstream in service-defaults of {source} or in the upstream's registration",
+)
+def _detect_overflow(evidence: Evidence) -> Detections:
+    for proxy, side, hop in envoys(evidence):
+        increased = sorted(name for name in proxy.counters if any(overflow in name for overflow in OVERFLOWS))
+        relevant = [name for name in increased if _is_counter_on_path(name, proxy, evidence)]
+        if relevant:
+            name = min(relevant, key=proxy.is_busy)
+            limit = next((c.max_connections for c in proxy.clusters.values() if f".{c.name}." in name), 0)
+            reached = f"connection limit of {limit}" if limit else "connection limit"
+            fix = ""
+            if name.endswith(REQUEST_OVERFLOWS):
+                reached = "limit of concurrent or pending requests"
+                fix = RAISE_REQUEST_LIMITS
+            elif name.endswith(OUT_OF_MEMORY):
+                reached = "memory limit for new connections"
+            text = f"{proxy.id} has reached its {reached}: counter {name} increased"
+            severity: Severity | None = "suspected" if proxy.is_busy(name) else None  # may be caused by other requests
+            if "inbound" in name or f".{request_progress.LOCAL_APP}." in name:
+                fix = "raise MaxInboundConnections in service-defaults of {destination}"
+            elif "gateway" in hop:
+                fix = "run more mesh gateways, so that each has fewer connections. Use meshkit federate with --gateways"
+            yield Detection(text, side.datacenter, hop, severity=severity, fix=fix)
+
+
+def _is_counter_on_path(name: str, proxy: Proxy, evidence: Evidence) -> bool:
+    """Return whether a counter belongs to a cluster or listener that requests on the path use."""
+    if name.startswith("cluster."):
+        chain = evidence.source.chain
+        targets = {(target.service, target.datacenter) for target in chain.targets} if chain else set()
+        is_target = any(service_sni(service, datacenter) in name for service, datacenter in targets)
+        clusters = request_progress.find_clusters_on_path(proxy, evidence)
+        return is_target or any(f".{cluster.name}." in name for cluster in clusters)
+    if proxy is evidence.source.sidecar:
+        return bool(evidence.request and f"_{evidence.request.port}." in name)
+    return True
+
+
+@CAUSES.add(
+    "gateway_mode_none",
+    "the source's Envoy bypasses the mesh gateways",
+    hop="source sidecar",
+    symptom="connections to the destination time out, because pods in other clouds are not reachable directly",
+    evidence="the mesh gateway mode is neither local nor remote in the upstream, service-defaults or proxy-defaults",
+    fix="set the mesh gateway mode in proxy-defaults to local: meshkit federate",
+)
+def _detect_no_gateway_mode(evidence: Evidence) -> Detections:
+    upstream = components.find_upstream(evidence.source, evidence.route)
+    view = evidence.source.consul
+    if upstream is None or view is None or not evidence.route.crosses:
+        return
+    mode = components.find_gateway_mode(evidence)
+    if mode in ("local", "remote") or _connects_to_gateway(evidence, view):
+        return
+    if upstream.mode:
+        place = "the upstream's registration"
+        fix = "set MeshGateway.Mode to local in the upstream's registration"
+    elif view.service_gateway_mode:
+        place = f"service-defaults of {evidence.route.source.service}"
+        fix = (
+            "set MeshGateway.Mode to local in service-defaults of {source}. Show the current entry with: {consul} "
+            "config read -kind service-defaults -name {source}"
+        )
+    else:
+        place = "proxy-defaults"
+        fix = ""
+    text = f"the mesh gateway mode is {mode or 'not set'} in {place}, so the source's Envoy connects directly to pods"
+    yield Detection(text, evidence.source.datacenter, fix=fix)
+
+
+def _connects_to_gateway(evidence: Evidence, view: ConsulView) -> bool:
+    """Return whether the source's Envoy uses a gateway. The mode may come from a config entry that was not read."""
+    cluster = request_progress.find_service_cluster(evidence.source.sidecar, evidence.route.destination)
+    known = {*view.lan_gateways, *view.gateways.get(evidence.destination.datacenter, ())}
+    return bool(cluster and known & {(address, port) for address, port, _ in cluster.endpoints})
+
+
+@CAUSES.add(
+    "endpoint_ejected",
+    "an Envoy has ejected its last endpoint after repeated failures",
+    hop="source sidecar",
+    symptom="requests fail immediately, even if the endpoint has recovered",
+    evidence="in the Envoy's /clusters, all endpoints of one cluster on the path are unhealthy, "
+    "and one of them has the flag failed_outlier_check",
+    fix="fix the cause of the failures, then wait until Envoy uses the endpoint again. "
+    "The ejection time is set in PassiveHealthCheck of service-defaults",
+    severity="suspected",
+)
+def _detect_ejected(evidence: Evidence) -> Detections:
+    """Report ejected endpoints only if the cluster has no other healthy endpoint and no failover target answered."""
+    if request_progress.has_failed_over(evidence):
+        return
+    for proxy, side, hop in envoys(evidence):
+        for cluster in request_progress.find_clusters_on_path(proxy, evidence):
+            if cluster.healthy:
+                continue
+            for address, port, reason in cluster.endpoints:
+                if "outlier" in reason:
+                    text = f"{proxy.id} has ejected endpoint {address}:{port} of {cluster.name.partition('.')[0]}"
+                    yield Detection(text, side.datacenter, hop)
+
+
+@CAUSES.add(
+    "instance_unreachable",
+    "an instance of the destination does not accept connections from its own cluster",
+    symptom="some requests fail and others succeed",
+    evidence="connections from the cluster's probe to the sidecar of one instance fail",
+    fix="restart the pod with address {address}, or deregister the instance from Consul if the pod is gone. "
+    "Find the pod with: {kubectl_all} get pods -A -o wide | grep {address}",
+    severity="suspected",
+)
+def _detect_failed_instance(evidence: Evidence) -> Detections:
+    """Report instances of the destination that don't respond. These instances receive some of the requests."""
+    for address, found in find_failed(evidence, measurement_keys.OTHER_INSTANCE).items():
+        text = f"connections to the instance at {address} fail: {found.reason}"
+        names = {"address": address.rpartition(":")[0]}
+        yield Detection(text, names=names, severity="warning" if evidence.succeeded else None)
+
+
+@CAUSES.add(
+    "no_endpoint",
+    "the source's Envoy has no healthy endpoint for the destination",
+    hop="source sidecar",
+    symptom="requests fail immediately (response flag UH or NC)",
+    evidence="the Envoy's /clusters lists no healthy endpoint for the destination",
+    fix="check that the mesh gateways are ready and both datacenters have their addresses: meshkit check",
+    severity="suspected",
+)
+def _detect_no_endpoint(evidence: Evidence) -> Detections:
+    proxy = evidence.source.sidecar
+    there = evidence.route.destination
+    cluster = request_progress.find_service_cluster(proxy, there)
+    if (
+        proxy
+        and proxy.configured
+        and not (cluster and cluster.healthy)
+        and not request_progress.has_failed_over(evidence)
+    ):
+        missing = "healthy endpoint" if cluster else "cluster"
+        fix = "" if evidence.route.crosses else "check in the Envoy's log whether it is connected to Consul: {pod_logs}"
+        yield Detection(f"{proxy.id} has no {missing} for {there}", evidence.source.datacenter, fix=fix)
+
+
+@CAUSES.add(
+    "sidecar_unreachable",
+    "the destination's sidecar does not accept connections from its own cluster",
+    symptom="requests to the destination fail",
+    evidence="connections from the cluster's probe to the sidecar's registered port fail",
+    fix="check whether the sidecar's container is running: {describe_pod}",
+    severity="suspected",
+)
+def _detect_unreachable(evidence: Evidence) -> Detections:
+    found = evidence.measurements.get(measurement_keys.SIDECAR)
+    if found and not found.ok and evidence.destination.sidecar is None:
+        why = "; ".join(found.answers) or found.reason
+        yield Detection(f"connections to the sidecar's port fail ({why}), and its admin interface is unavailable")

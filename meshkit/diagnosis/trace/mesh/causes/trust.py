@@ -1,0 +1,219 @@
+"""Detect certificates that are expired, not valid yet, or from another CA, trust domain or service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress
+from meshkit.diagnosis.trace.mesh.causes import clocks
+from meshkit.diagnosis.trace.mesh.components import list_sidecars
+from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
+from meshkit.mesh.consul.envoy_proxy import ProxyCertificate
+
+MIN_LIFE_LEFT = 0.1
+"""Minimum remaining share of a certificate's lifetime. Consul renews certificates before this share is reached."""
+
+CAUSES = Causes[Evidence]("destination sidecar")
+
+
+def _certificates(evidence: Evidence) -> Iterator[tuple[ProxyCertificate, PathEnd, Hop]]:
+    for side, hop in list_sidecars(evidence):
+        if side.sidecar and side.sidecar.leaf:
+            yield side.sidecar.leaf, side, hop
+
+
+def _find_failed_handshake(evidence: Evidence, reason: str) -> str:
+    """Return the key of a handshake that failed for a reason, or an empty string."""
+    found = evidence.measurements
+    return next((name for name in measurement_keys.HANDSHAKES if name in found and found[name].reason == reason), "")
+
+
+def _has_destination_certificate(evidence: Evidence) -> bool:
+    return bool(evidence.destination.sidecar and evidence.destination.sidecar.leaf)
+
+
+def _create_difference(evidence: Evidence, text: str) -> Detection:
+    names = " and ".join(side.datacenter for side in evidence.sides)
+    severity: Severity = "warning" if evidence.succeeded else "suspected"
+    return Detection(text.format(names), evidence.destination.datacenter, severity=severity)
+
+
+@CAUSES.add(
+    "root_expired",
+    "the mesh's CA root certificate has expired",
+    symptom="all TLS handshakes in the mesh fail",
+    evidence="the expiry date of the active root in /v1/connect/ca/roots is in the past",
+    fix="save the CA's settings with meshkit consul -- connect ca get-config > ca.json, and set Config.PrivateKeyBits "
+    "to 384, or to 256 if it is 384. Then create a new root: "
+    "meshkit consul -- connect ca set-config -config-file /dev/stdin < ca.json",
+)
+def _detect_expired_root(evidence: Evidence) -> Detections:
+    for side in evidence.sides:
+        ends = side.consul.root_ends if side.consul else None
+        if ends and ends < clocks.get_time(evidence):
+            text = f"the mesh's CA root in {side.datacenter} expired on {ends:%Y-%m-%d %H:%M} UTC"
+            yield Detection(text, side.datacenter)
+
+
+@CAUSES.add(
+    "leaf_expired",
+    "a sidecar's certificate has expired",
+    symptom="TLS handshakes with the sidecar fail, and ssl.fail_verify_error increases at the other end",
+    evidence="the certificate in the Envoy's /certs or in a TLS handshake has expired",
+    fix="check that the Consul servers are healthy with meshkit check. "
+    "Then check in the log whether the sidecar is connected to Consul: {pod_logs}",
+)
+def _detect_expired(evidence: Evidence) -> Detections:
+    for leaf, side, hop in _certificates(evidence):
+        if leaf.not_after < clocks.get_time(evidence):
+            text = f"the certificate of {leaf.spiffe} expired on {leaf.not_after:%Y-%m-%d %H:%M} UTC"
+            yield Detection(text, side.datacenter, hop)
+    if _find_failed_handshake(evidence, "tls_expired") and not _has_destination_certificate(evidence):
+        yield Detection("the destination's sidecar presents an expired certificate")
+
+
+@CAUSES.add(
+    "leaf_not_yet_valid",
+    "a sidecar's certificate is not valid yet",
+    symptom="TLS handshakes with the sidecar fail",
+    evidence="the start date of the certificate in the Envoy's /certs is in the future",
+    fix="synchronize the clocks of the nodes with NTP. Run chronyc tracking on each node listed by: "
+    "{kubectl_all} get nodes",
+)
+def _detect_not_yet_valid(evidence: Evidence) -> Detections:
+    for leaf, side, hop in _certificates(evidence):
+        if leaf.not_before > clocks.get_time(evidence):
+            text = f"the certificate of {leaf.service} is not valid until {leaf.not_before:%Y-%m-%d %H:%M} UTC"
+            yield Detection(text, side.datacenter, hop)
+
+
+@CAUSES.add(
+    "trust_domain_differs",
+    "a sidecar's certificate belongs to another trust domain",
+    symptom="TLS handshakes fail, because the SPIFFE ID does not belong to this mesh",
+    evidence="the SPIFFE ID in the Envoy's /certs differs from the trust domain in /v1/connect/ca/roots",
+    fix="delete the pod, so that a new pod gets a certificate from this mesh. Show the pod with: {describe_pod}",
+)
+def _detect_other_domain(evidence: Evidence) -> Detections:
+    for leaf, side, hop in _certificates(evidence):
+        domain = side.consul.trust_domain if side.consul else ""
+        if domain and leaf.trust_domain != domain:
+            text = f"the sidecar's certificate has trust domain {leaf.trust_domain}, but the mesh has {domain}"
+            yield Detection(text, side.datacenter, hop)
+
+
+@CAUSES.add(
+    "wrong_san",
+    "a sidecar presents the certificate of another service",
+    symptom="the source's Envoy rejects the destination, or the destination applies another service's intentions",
+    evidence="the SPIFFE ID in the Envoy's /certs or in a TLS handshake names another service",
+    fix="check that the service is registered with the address of its own pod: "
+    "{kubectl_all} get pods -A -o wide | grep {service}",
+)
+def _detect_other_service(evidence: Evidence) -> Detections:
+    names = {"source sidecar": evidence.route.source, "destination sidecar": evidence.route.destination}
+    for leaf, side, hop in _certificates(evidence):
+        if leaf.service != names[hop].service and not any(_detect_other_domain(evidence)):
+            text = f"the sidecar of {names[hop].service} presents the certificate of {leaf.spiffe}"
+            yield Detection(text, side.datacenter, hop, {"service": names[hop].service})
+            return
+    failed = _find_failed_handshake(evidence, "tls_wrong_identity")
+    if failed and not _has_destination_certificate(evidence):
+        text = f"{failed}: {evidence.measurements[failed].detail}"
+        yield Detection(text, names={"service": evidence.route.destination.service})
+
+
+@CAUSES.add(
+    "roots_differ",
+    "source and destination trust different CA roots",
+    symptom="TLS handshakes between datacenters fail, but not within a datacenter, and ssl.fail_verify_error increases",
+    evidence="the two datacenters or Envoys have no CA root in common, "
+    "or a TLS handshake fails because of an unknown CA",
+    fix="check that the primary datacenter signed the secondary's intermediate CA: "
+    "{server_logs} | grep -i 'intermediate\\|root'",
+)
+def _detect_different_roots(evidence: Evidence) -> Detections:
+    here = evidence.source
+    there = evidence.destination
+    if here.consul and there.consul and _are_disjoint(here.consul.roots, there.consul.roots):
+        text = f"{here.datacenter} and {there.datacenter} have different CA roots"
+    elif here.sidecar and there.sidecar and _are_disjoint(here.sidecar.trusted, there.sidecar.trusted):
+        text = "the sidecars of source and destination trust different CA roots"
+    elif failed := _find_failed_handshake(evidence, "tls_untrusted"):
+        text = f"{failed}: the certificate was not signed by a CA root of the mesh"
+    else:
+        return
+    yield Detection(text, there.datacenter)
+
+
+def _are_disjoint(first: frozenset[str], second: frozenset[str]) -> bool:
+    return bool(first and second and not first & second)
+
+
+@CAUSES.add(
+    "tls_differs",
+    "the sidecars have no TLS version or cipher in common",
+    symptom="connections are reset before a request is sent",
+    evidence="ssl.connection_error increased, no certificate was rejected, and meshkit's own TLS handshake succeeds",
+    fix="compare the TLS settings in escape hatches of both sidecars, and in the mesh config entry if it exists: "
+    "{consul} config read -kind mesh -name mesh",
+    severity="suspected",
+)
+def _detect_different_tls(evidence: Evidence) -> Detections:
+    """Report a failed handshake between the sidecars if meshkit's own handshake with the same certificates succeeds."""
+    end_to_end = evidence.measurements.get(measurement_keys.END_TO_END)
+    if not (evidence.source.sidecar and evidence.destination.sidecar and evidence.destination.has_one_sidecar):
+        return
+    faults = request_progress.find_tls_faults(evidence)
+    if faults == {request_progress.CONNECTION_ERROR} and end_to_end and end_to_end.ok:
+        yield Detection("the TLS handshake between the sidecars fails, but neither sidecar rejects a certificate")
+
+
+@CAUSES.add(
+    "server_ca_differs",
+    "the Consul servers of the two datacenters trust different CAs",
+    hop="control plane",
+    symptom="replication stops, and Serf marks the other datacenter's servers as failed",
+    evidence="the CA certificates in the Secrets of the two clusters differ",
+    fix="restore the federation's CA in all clusters: meshkit federate",
+    severity="suspected",
+)
+def _detect_different_server_ca(evidence: Evidence) -> Detections:
+    if len({side.ca for side in evidence.sides if side.ca}) > 1:
+        yield _create_difference(evidence, "the Consul servers in {} trust different CAs")
+
+
+@CAUSES.add(
+    "gossip_key_differs",
+    "the two datacenters have different gossip keys",
+    hop="control plane",
+    symptom="after a restart, servers can't communicate with the other datacenter, "
+    "and Serf marks the servers as failed",
+    evidence="the gossip keys in the Secrets of the two clusters differ",
+    fix="restore the federation's key with meshkit federate, then restart the servers: "
+    "{kubectl} rollout restart statefulset consul-server",
+    severity="suspected",
+)
+def _detect_different_gossip_key(evidence: Evidence) -> Detections:
+    if len({side.gossip for side in evidence.sides if side.gossip}) > 1:
+        yield _create_difference(evidence, "the clusters {} have different gossip keys")
+
+
+@CAUSES.add(
+    "leaf_expiring",
+    "a sidecar's certificate was not renewed in time",
+    symptom="requests still work, but will fail when the certificate expires",
+    evidence="the Envoy's /certs shows a certificate with less than a tenth of its lifetime left",
+    fix="check in the log whether the sidecar is connected to Consul: {pod_logs}",
+    severity="warning",
+)
+def _detect_not_renewed(evidence: Evidence) -> Detections:
+    now = clocks.get_time(evidence)
+    for leaf, side, hop in _certificates(evidence):
+        left = leaf.not_after - now
+        if leaf.not_after >= now and left < MIN_LIFE_LEFT * (leaf.not_after - leaf.not_before):
+            hours = left.total_seconds() / 3600
+            text = f"the certificate of {leaf.service} expires in {hours:.1f} h and was not renewed"
+            yield Detection(text, side.datacenter, hop)

@@ -1,0 +1,223 @@
+"""Probe the network and TLS handshakes from inside both clusters. Results have the keys in ``measurement_keys``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.hops import ServicePath
+from meshkit.diagnosis.trace.mesh import components, measurement_keys
+from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
+from meshkit.diagnosis.trace.mesh.evidence import Measurement, PathEnd
+from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, service_sni
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.probe_targets import mesh_runs
+from meshkit.probes.control import runs
+from meshkit.probes.control.runs import ProbePlan, RunLength
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.mechanisms.dns import DnsTarget
+from meshkit.probes.mechanisms.path import PathTarget
+from meshkit.probes.mechanisms.tcp import TcpTarget
+from meshkit.probes.mechanisms.tls import TlsTarget
+from meshkit.probes.probe import Probe, ProbeTarget, Series
+from meshkit.probes.reasons import OK
+
+Address = tuple[str, int]
+CONNECTS = 40
+"""The number of simultaneous test connections.
+
+These connections detect a packet loss of 5% with a probability of 98%.
+"""
+
+CONNECT_S = 2.5
+PATH_S = 3.0
+MTU_S = 6.0
+HANDSHAKE_S = 2.0
+
+# GRACE_S is the additional time in seconds to start the probe agent on a busy node. WINDOW_S is the number of seconds
+# between the agent's reports.
+GRACE_S = 6.0
+WINDOW_S = 0.5
+
+CLUSTER_NAME = "kubernetes.default.svc.cluster.local."
+"""The name to test the cluster's DNS. Any response shows that DNS works, even if the name doesn't exist."""
+
+MAX_INSTANCES = 10
+UNREACHABLE = "the cluster's API server is unreachable"
+
+
+@dataclass
+class RunProgress:
+    """The results that have arrived so far. They remain available if a deadline ends the run."""
+
+    windows: list[Summary] = field(default_factory=list)
+    unavailable: Unavailable = field(default_factory=dict)
+
+    @property
+    def measurements(self) -> dict[str, Measurement]:
+        """Return the results by measurement key."""
+        return {
+            series.probe: create_measurement(found) for series, found in merge_summaries(tuple(self.windows)).items()
+        }
+
+
+def probe_network(  # noqa: PLR0913 - both ends, the options of the trace, and where results go
+    context: Context,
+    route: ServicePath,
+    source: PathEnd,
+    destination: PathEnd,
+    progress: RunProgress,
+    *,
+    by_name: bool = False,
+) -> None:
+    """Probe gateways and DNS without sending anything to a service."""
+    probes: dict[str, list[Probe]] = {}
+
+    def add(side: PathEnd, name: str, target: ProbeTarget, timeout_s: float, times: int = 1) -> None:
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
+        made = (
+            Probe(id=f"{name}/{n}", series=series, target=target, interval_s=10.0, timeout_s=timeout_s)
+            for n in range(times)
+        )
+        probes.setdefault(side.datacenter, []).extend(made)
+
+    if route.crosses:
+        if public := get_public_address(source, destination):
+            add(source, measurement_keys.FORWARD, TcpTarget(*public), CONNECT_S, CONNECTS)
+            add(source, measurement_keys.ROUTERS, PathTarget(*public), PATH_S)
+            add(source, measurement_keys.MTU, PathTarget(*public, method="icmp", mtu=True), MTU_S)
+        if public := get_public_address(destination, source):
+            add(destination, measurement_keys.REVERSE, TcpTarget(*public), CONNECT_S, CONNECTS)
+        for side, name in (
+            (source, measurement_keys.SOURCE_GATEWAY),
+            (destination, measurement_keys.DESTINATION_GATEWAY),
+        ):
+            if local := get_local_address(side):
+                add(side, name, TcpTarget(*local), CONNECT_S)
+            if side.gateway_pods:
+                target = TcpTarget(side.gateway_pods[0].address, GATEWAY_CONTAINER_PORT)
+                add(side, f"{name}{measurement_keys.POD_SUFFIX}", target, CONNECT_S)
+    there = route.destination
+    service = there.service if by_name else "consul"
+    add(source, measurement_keys.DNS, DnsTarget(f"{service}.service.{there.datacenter}.consul."), CONNECT_S)
+    add(source, measurement_keys.CLUSTER_DNS, DnsTarget(CLUSTER_NAME), CONNECT_S)
+    _run(context, probes, identities={}, progress=progress, sides=(source, destination))
+
+
+def probe_handshakes(
+    context: Context, route: ServicePath, source: PathEnd, destination: PathEnd, progress: RunProgress
+) -> None:
+    """Make TLS handshakes with a mesh certificate and the destination's SNI at each hop."""
+    domain = next((side.consul.trust_domain for side in (destination, source) if side.consul), "")
+    if not domain:
+        progress.unavailable[DataSource("TLS handshakes")] = MeshkitError("the mesh's trust domain is unknown")
+        return
+    probes: dict[str, list[Probe]] = {}
+    if sidecar := get_sidecar_address(destination):
+        # Even a bare connection makes a sidecar connect to its service, so this can't run before the tagged request.
+        series = Series(source=destination.datacenter, destination="", service="", probe=measurement_keys.SIDECAR)
+        probes[destination.datacenter] = [
+            Probe(id="sidecar", series=series, target=TcpTarget(*sidecar), interval_s=10.0, timeout_s=CONNECT_S)
+        ]
+    there = route.destination
+    for side, name, address, identity in _list_handshakes(route, source, destination):
+        target = TlsTarget(
+            *address,
+            server_name=service_sni(there.service, there.datacenter, domain),
+            spiffe=f"spiffe://{domain}/ns/default/dc/{there.datacenter}/svc/{there.service}",
+            verify="mesh",
+            identity=identity,
+        )
+        series = Series(source=side.datacenter, destination="", service="", probe=name)
+        probes.setdefault(side.datacenter, []).append(
+            Probe(id=name, series=series, target=target, interval_s=10.0, timeout_s=HANDSHAKE_S)
+        )
+    identities = {source.datacenter: frozenset({route.source.service})}
+    _run(context, probes, identities, progress, (source, destination))
+
+
+def _list_handshakes(
+    route: ServicePath, source: PathEnd, destination: PathEnd
+) -> Iterator[tuple[PathEnd, str, Address, str]]:
+    """Yield the cluster, measurement key, address and client identity of each handshake."""
+    if route.crosses:
+        if local := get_local_address(source):
+            yield source, measurement_keys.END_TO_END, local, route.source.service
+        if public := get_public_address(source, destination):
+            yield source, measurement_keys.AT_REMOTE_GATEWAY, public, route.source.service
+        if local := get_local_address(destination):
+            yield destination, measurement_keys.AT_OWN_GATEWAY, local, "mesh"
+    if sidecar := get_sidecar_address(destination):
+        yield destination, measurement_keys.AT_SIDECAR, sidecar, "mesh"
+    for host, port in get_other_instances(destination):
+        yield destination, f"{measurement_keys.OTHER_INSTANCE}{host}:{port}", (host, port), "mesh"
+    for side, name in ((source, measurement_keys.SOURCE_POD), (destination, measurement_keys.DESTINATION_POD)):
+        ready = [pod.address for pod in side.gateway_pods if pod.ready][:MAX_INSTANCES]
+        if route.crosses and len(ready) > 1:
+            for address in ready:
+                yield side, f"{name}{address}", (address, GATEWAY_CONTAINER_PORT), "mesh"
+
+
+def get_public_address(here: PathEnd, there: PathEnd) -> Address | None:
+    """Return the gateway address of ``there`` that is registered in ``here``.
+
+    Without a registered address, return the gateway's real address.
+    """
+    known = here.consul.gateways.get(there.datacenter, ()) if here.consul else ()
+    return known[0] if known else there.gateway_address
+
+
+def get_local_address(side: PathEnd) -> Address | None:
+    """Return the address at which sidecars connect to their own gateway."""
+    known = side.consul.lan_gateways if side.consul else ()
+    return known[0] if known else side.gateway_service
+
+
+def get_sidecar_address(side: PathEnd) -> Address | None:
+    """Return the registered address of the service's sidecar."""
+    entry = components.find_sidecar(side)
+    return (entry.address, entry.port) if entry else None
+
+
+def get_other_instances(side: PathEnd) -> list[Address]:
+    """Return the addresses of the other healthy sidecars of the service."""
+    known = (side.consul.sidecars if side.consul else ()) or ()
+    found = ((entry.address, entry.port) for entry in known if not entry.critical)
+    return [at for at in dict.fromkeys(found) if at != get_sidecar_address(side)][:MAX_INSTANCES]
+
+
+def _run(
+    context: Context,
+    probes: Mapping[str, Sequence[Probe]],
+    identities: Mapping[str, frozenset[str]],
+    progress: RunProgress,
+    sides: tuple[PathEnd, PathEnd],
+) -> None:
+    """Run probes in both clusters, except in a cluster that was unreachable before."""
+    unreachable = {side.datacenter: UNREACHABLE for side in sides if not side.reachable}
+    plan = ProbePlan({dc: tuple(found) for dc, found in probes.items() if dc not in unreachable}, identities=identities)
+    length = RunLength(count=1, window_s=WINDOW_S, grace_s=GRACE_S)
+    _, missing = runs.collect_windows(
+        context, plan, length, on_windows=progress.windows.extend, get_identity=partial(mesh_runs.get_identity, context)
+    )
+    for dc, why in {**missing, **unreachable}.items():
+        progress.unavailable |= {DataSource(probe.series.probe, dc): MeshkitError(why) for probe in probes.get(dc, ())}
+
+
+def create_measurement(summary: Summary) -> Measurement:
+    """Return the summary of a series with its most frequent failure as reason."""
+    failures = {reason: number for reason, number in summary.reasons.items() if reason != OK}
+    reason = max(failures, key=lambda name: failures[name]) if failures else OK
+    return Measurement(
+        reason,
+        detail=summary.fault,
+        rtt_s=summary.rtt.quantile(0.5) if summary.rtt.count else None,
+        total_s=summary.total.quantile(0.5) if summary.total.count else None,
+        sent=summary.sent,
+        failed=summary.failed,
+        resent=summary.resent,
+        answers=summary.answers,
+    )

@@ -1,0 +1,181 @@
+"""Read the Envoys of a path, and send the tagged request from the source's pod to its sidecar as the service does."""
+
+from __future__ import annotations
+
+import uuid
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import partial
+from typing import Any, TypeVar
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.process.repeats import repeated
+from meshkit.base.protocols import http1
+from meshkit.base.protocols.headers import override
+from meshkit.base.redaction.messages import shorten
+from meshkit.clusters.backends.base.kube import Kube, Reply
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.diagnosis.trace.evidence import DataSource, Pod
+from meshkit.diagnosis.trace.headers import Headers
+from meshkit.diagnosis.trace.mesh.collect import servers
+from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
+from meshkit.diagnosis.trace.mesh.evidence import Ended, TaggedRequest, Upstream
+from meshkit.mesh.consul import envoy
+from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.federation.context import Context
+
+TIMEOUT_S = 4.0
+"""The timeout in seconds for reading an Envoy's admin interface through a slow API server."""
+
+READY_REQUEST = b"GET /ready HTTP/1.1\r\nHost: admin\r\nConnection: close\r\n\r\n"
+FORWARDED = "x-envoy-upstream-service-time"
+LOG_LINES = 50
+Counters = Mapping[str, int]
+T = TypeVar("T")
+
+REQUEST_TIMEOUT_S = 3.0
+"""The timeout in seconds for the tagged request.
+
+It allows one second for the TLS handshakes in both clouds, and two seconds for the service.
+"""
+
+
+@dataclass(frozen=True)
+class EnvoyLocation:
+    """The pod in which an Envoy runs. ``name`` is the hop's name, such as ``source gateway``."""
+
+    name: str
+    datacenter: str
+    pod: Pod
+
+
+def read_counters(context: Context, places: Mapping[str, EnvoyLocation]) -> tuple[dict[str, Counters], Unavailable]:
+    """Return the counters of each Envoy, and the errors of Envoys that did not respond."""
+    return _read_all(places, {key: partial(_read_counters, context, place) for key, place in places.items()})
+
+
+def read_proxies(
+    context: Context, places: Mapping[str, EnvoyLocation], earlier: Mapping[str, Counters], began: datetime
+) -> tuple[dict[str, Proxy], Unavailable]:
+    """Return the state of each Envoy with its counter increases and response flags since ``began``."""
+    calls = {key: partial(_read_proxy, context, place, earlier[key], began) for key, place in places.items()}
+    return _read_all(places, calls)
+
+
+def _read_all(
+    places: Mapping[str, EnvoyLocation], calls: Mapping[str, Callable[[], Any]]
+) -> tuple[dict[str, Any], Unavailable]:
+    results, errors = call_all(calls, TIMEOUT_S)
+    return results, {DataSource(places[key].name): error for key, error in errors.items()}
+
+
+def _read_counters(context: Context, place: EnvoyLocation) -> Counters:
+    text = _get(context.kube[place.datacenter], place, (envoy.STATS,))[0]
+    return _parse(place, lambda: envoy.parse_counters(text))
+
+
+def _read_proxy(context: Context, place: EnvoyLocation, earlier: Counters, began: datetime) -> Proxy:
+    kube = context.kube[place.datacenter]
+    paths = (envoy.STATS, envoy.SERVER_INFO, envoy.CERTS, envoy.CLUSTERS, envoy.CONFIG)
+    stats, *rest = _get(kube, place, paths)
+
+    def parse() -> Proxy:
+        data = envoy.AdminData(*(envoy.parse_document(text) for text in rest))
+        return envoy.parse_proxy(place.pod.name, data, earlier, envoy.parse_counters(stats))
+
+    flags = envoy.parse_flags(_read_log(kube, place), began)
+    return replace(_parse(place, parse), flags=flags, skew_s=_get_skew(context, place))
+
+
+def _get_skew(context: Context, place: EnvoyLocation) -> float | None:
+    """Return the seconds by which an Envoy's clock is ahead of this machine's clock.
+
+    Return None if the response has no date.
+    """
+    kube = context.kube[place.datacenter]
+    try:
+        reply = kube.loopback_send(place.pod.name, place.pod.namespace, envoy.ADMIN_PORT, READY_REQUEST, TIMEOUT_S)
+    except (MeshkitError, OSError):
+        return None
+    date = envoy.parse_date(reply.data)
+    return (date - context.clock.now()).total_seconds() if date else None
+
+
+def _read_log(kube: Kube, place: EnvoyLocation) -> str:
+    """Return the last lines of the Envoy's log, or an empty string if the log can't be read."""
+    for name in envoy.CONTAINERS:
+        if name in place.pod.containers:
+            try:
+                return kube.logs(place.pod.name, place.pod.namespace, name, lines=LOG_LINES)
+            except MeshkitError:
+                return ""
+    return ""
+
+
+def _get(kube: Kube, place: EnvoyLocation, paths: tuple[str, ...]) -> list[str]:
+    return list(kube.loopback_get(place.pod.name, place.pod.namespace, envoy.ADMIN_PORT, paths))
+
+
+def _parse(place: EnvoyLocation, parse: Callable[[], T]) -> T:
+    """Parse a response, or raise MeshkitError if it did not come from an Envoy."""
+    try:
+        return parse()
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        text = f"port {envoy.ADMIN_PORT} of pod {place.pod.name} did not return an Envoy admin response"
+        raise MeshkitError(text, detail=type(error).__name__, scope=place.datacenter) from error
+
+
+def create_tag() -> str:
+    """Return an ID by which users can find the request in access logs and the service's log."""
+    return f"meshkit-trace-{uuid.uuid4().hex[:12]}"
+
+
+@repeated
+def send_request(  # noqa: PLR0913 - the sender and the parts of the request
+    kube: Kube, pod: Pod, upstream: Upstream, tag: str, path: str, *, headers: Headers = ()
+) -> TaggedRequest:
+    """Send a GET request and return its result. Envoy closes the connection if Envoy can't forward the request."""
+    defaults = {"Host": upstream.service, "User-Agent": tag, "x-request-id": tag, "Connection": "close"}
+    lines = (f"GET {path} HTTP/1.1", *(f"{name}: {value}" for name, value in override(defaults.items(), headers)))
+    payload = ("\r\n".join(lines) + "\r\n\r\n").encode()
+    reply = kube.loopback_send(pod.name, pod.namespace, upstream.port, payload, REQUEST_TIMEOUT_S)
+    head, body = _parse_start(reply.data)
+    request = TaggedRequest(
+        tag,
+        ended=_get_end(reply),
+        took_s=reply.took_s,
+        status=http1.parse_status(reply.data),
+        head=_get_head(reply.data),
+        port=upstream.port,
+        path=path,
+        body=_get_head(body),
+        is_forwarded=FORWARDED in head.headers if head else None,
+    )
+    return servers.recognize(request, reply.data)
+
+
+def _get_end(reply: Reply) -> Ended:
+    if reply.data:
+        return "answered"
+    return "closed" if reply.ended else "timeout"
+
+
+def _parse_start(data: bytes) -> tuple[http1.Head | None, bytes]:
+    """Return the head and the body of an HTTP response, as far as they have arrived and are valid."""
+    parser = http1.ResponseParser()
+    head = None
+    body = b""
+    with suppress(EOFError, http1.InvalidResponseError):
+        parser.add_received(data)
+        head = parser.read_head()
+        while part := parser.read_body():
+            body += part
+    return head, body
+
+
+def _get_head(data: bytes) -> str:
+    """Return the start of a response as one printable line."""
+    text = shorten(data.decode("ascii", errors="replace"), 400)
+    return " ".join("".join(c if c.isprintable() else " " for c in text).split())

@@ -1,0 +1,227 @@
+"""Find the first broken hop of a path and the cause that explains it.
+
+A suspected cause explains the failure only if no cause with severity "error" was found. The verdict is "unknown" if no
+cause explains the failure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from meshkit.base.protocols.catalog import TITLES
+from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.evidence import describe_errors
+from meshkit.diagnosis.trace.hops import PATH, Hop, order
+from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, responder
+from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES, config_entries, delays, history, nodes, replies
+from meshkit.diagnosis.trace.mesh.components import envoys
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
+from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.diagnosis.trace.path_restarts import describe_restarts
+from meshkit.diagnosis.trace.result import MOST_SEVERE_FIRST, Diagnosis, HopResult, HopVerdict, Tested, Verdict
+
+NEXT: dict[Hop, Hop] = dict(zip(PATH, (*PATH[1:], PATH[-1]), strict=True))
+SYMPTOMS = frozenset(cause.code for cause in replies.SYMPTOMS)
+MINOR = frozenset(cause.code for cause in (*delays.CAUSES, *history.CAUSES))
+"""Causes that never explain a failure, and that any other problem outranks."""
+
+
+def diagnose(evidence: Evidence) -> Diagnosis:
+    """Evaluate all causes and return the diagnosis."""
+    findings = [finding for cause in MESH_CAUSES for finding in evaluate(evidence, cause)]
+    symptoms = [finding for finding in findings if finding.code in SYMPTOMS]
+    findings = [finding for finding in findings if finding.code not in SYMPTOMS]
+    findings = [finding for finding in findings if not nodes.is_consequence(evidence, finding)]
+    major = [finding for finding in findings if finding.code not in MINOR]
+    minor = [finding for finding in findings if finding.code in MINOR and evidence.succeeded]
+    cause = _find_root_cause(evidence, major) or next(iter(symptoms + minor), None)
+    verdict = _get_verdict(evidence, cause)
+    first = _find_first_broken(evidence, verdict, cause)
+    others = [finding for finding in findings if finding is not cause]
+    if evidence.succeeded:
+        others = [replace(each, severity="warning") if each.severity == "error" else each for each in others]
+    return Diagnosis(
+        route=str(evidence.route),
+        verdict=verdict,
+        hops=tuple(_get_hops(evidence, verdict, first, cause)),
+        first_broken=first,
+        cause=cause,
+        other_findings=tuple(sorted(others, key=lambda finding: MOST_SEVERE_FIRST.index(finding.severity))),
+        observations=tuple(_list_observations(evidence)),
+        unavailable=describe_errors(evidence.unavailable),
+        took_s=evidence.took_s,
+        tag=evidence.request.tag if evidence.request else "",
+        tested=_get_tested(evidence),
+        recent_changes=describe_restarts(history.list_path_restarts(evidence)),
+        limit=_describe_limit(evidence) if verdict == "healthy" else "",
+    )
+
+
+def _describe_limit(evidence: Evidence) -> str:
+    chain = evidence.source.chain
+    can_respond = not chain or chain.protocol != "tcp"
+    if evidence.request and evidence.request.status and can_respond and evidence.destination.sidecar is None:
+        return "the destination's sidecar could not be read, so it may have responded in place of the service"
+    return ""
+
+
+def _get_tested(evidence: Evidence) -> Tested:
+    """Return how far the request went. Without a response, only the connection to the sidecar is certain."""
+    request = evidence.request
+    if request is None:
+        return "nothing"
+    if request.ended != "answered" or evidence.is_answered_by_other:
+        return "connection"
+    if request.denied or evidence.is_refused_by_envoy or responder.find_responder(evidence):
+        return "proxy"
+    return "application"
+
+
+def _find_root_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
+    """Return the selected cause, or the lost node or the differing config entry that leads to that cause."""
+    cause = _select_cause(evidence, findings)
+    for lost in (each for each in findings if each.code == nodes.NODE_LOST):
+        is_suspected = lost.severity == "suspected" and cause is not None and cause.severity != "error"
+        if lost.severity == "error" or is_suspected or evidence.succeeded:
+            return lost
+    if cause is None or not config_entries.explains(evidence, cause):
+        return cause
+    return next(
+        (each for each in findings if (each.code, each.severity) == (config_entries.DIFFERS, "suspected")), cause
+    )
+
+
+def _select_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
+    """Return the first error on the path, the first suspected cause or the first warning that can explain a failure.
+
+    If the request succeeded, return the first error or warning.
+    """
+    if not evidence.succeeded:
+        for severity in ("error", "suspected"):
+            chosen = [finding for finding in findings if finding.severity == severity]
+            if chosen:
+                return min(chosen, key=lambda finding: order(finding.hop))
+    harmful = [finding for finding in findings if finding.severity in ("error", "warning")]
+    if not evidence.succeeded and evidence.request is not None:
+        harmful = [finding for finding in harmful if _can_explain(evidence, finding)]
+    return min(harmful, key=lambda finding: order(finding.hop)) if harmful else None
+
+
+def _can_explain(evidence: Evidence, finding: Finding) -> bool:
+    """Return whether a warning's hop comes after the last hop that the request reached.
+
+    The last hop itself counts only if the response can be lost there.
+    """
+    reached = request_progress.find_last_hop(evidence)
+    is_beyond = finding.hop in PATH and order(finding.hop) > order(reached)
+    return is_beyond or (finding.hop == reached and reached in ("network", "service"))
+
+
+def _get_verdict(evidence: Evidence, cause: Finding | None) -> Verdict:
+    if evidence.succeeded:
+        return "degraded" if cause else "healthy"
+    if cause is None or (evidence.request is None and cause.severity == "warning"):
+        return "unknown"
+    return "broken"
+
+
+def _find_first_broken(evidence: Evidence, verdict: Verdict, cause: Finding | None) -> Hop | None:
+    if verdict == "healthy":
+        return None
+    if cause is not None:
+        return cause.hop
+    if evidence.request is None or evidence.is_refused_by_envoy or not request_progress.is_conclusive(evidence):
+        return None  # an Envoy's own response doesn't show which Envoy it was
+    reached = request_progress.find_last_hop(evidence)
+    is_unread = reached == "lookup" and evidence.source.sidecar is None
+    return None if is_unread else NEXT[reached]
+
+
+def _get_hops(evidence: Evidence, verdict: Verdict, first: Hop | None, cause: Finding | None) -> Iterator[HopResult]:
+    for hop in PATH:
+        if not evidence.route.crosses and hop in ("source gateway", "network", "destination gateway"):
+            continue
+        took_s = _get_time(evidence, hop)
+        detail = _describe(evidence, hop)
+        state: HopVerdict = "passes"
+        if first is not None and hop == first:
+            state, took_s = ("degraded", took_s) if verdict == "degraded" else ("broken", None)
+            detail = cause.text if cause else f"the request stopped here; {detail}"
+        elif not evidence.succeeded and (first is None or order(hop) > order(first)):
+            state = "unknown" if first is None else "not reached"
+            took_s = None
+        elif order(hop) > order("source sidecar") and request_progress.find_used_target(evidence):
+            state = "not reached"
+            took_s = None
+            detail = "a failover target received the request" if hop == "service" else detail
+        yield HopResult(hop, state, took_s, detail)
+
+
+def _get_time(evidence: Evidence, hop: Hop) -> float | None:
+    if hop == "service":
+        request = evidence.request
+        return request.took_s if request and request.ended == "answered" else None
+    name = {
+        "source gateway": measurement_keys.SOURCE_GATEWAY,
+        "network": measurement_keys.FORWARD,
+        "destination gateway": measurement_keys.AT_OWN_GATEWAY,
+        "destination sidecar": measurement_keys.AT_SIDECAR,
+    }.get(hop, "")
+    found = evidence.measurements.get(name)
+    if found is None or not found.ok:
+        return None
+    return found.rtt_s if hop in ("source gateway", "network") else found.total_s
+
+
+def _describe(evidence: Evidence, hop: Hop) -> str:
+    if "sidecar" in hop or "gateway" in hop:
+        proxy = next((proxy for proxy, _, at in envoys(evidence) if at == hop), None)
+        if proxy is None:
+            return "can't read the Envoy's admin interface"
+        flags = f", response flags {', '.join(proxy.flags)}" if proxy.flags else ""
+        return f"{proxy.id} in pod {proxy.pod}{flags}"
+    if hop == "network":
+        found = evidence.measurements.get(measurement_keys.FORWARD)
+        return f"{found.sent - found.failed} of {found.sent} connections succeeded" if found else "not measured"
+    if hop == "lookup":
+        chain = evidence.source.chain
+        shown = ", ".join(f"{target.service} in {target.datacenter}" for target in chain.targets) if chain else ""
+        return f"resolves to {shown}" if shown else "unknown"
+    return _describe_response(evidence)
+
+
+def _describe_response(evidence: Evidence) -> str:
+    request = evidence.request
+    if request and (answering := responder.find_responder(evidence)):
+        return f"no response; the {answering} returned HTTP status {request.status}"
+    if request and request.protocol:
+        return f"the server speaks {TITLES[request.protocol]}"
+    if request and request.ended == "answered":
+        return f"HTTP status {request.status}" if request.status else "response is not HTTP"
+    return "no response"
+
+
+def _list_observations(evidence: Evidence) -> Iterator[str]:
+    request = evidence.request
+    if request:
+        ended = f"{request.ended} {request.status or ''}".strip()
+        yield f"request {request.tag} from the source's pod: {ended} after {request.took_s:.2f} s"
+    for name in measurement_keys.ORDER:
+        if name in evidence.measurements:
+            yield f"{name}: {_summarize(evidence, name)}"
+    for side in evidence.sides:
+        if side.consul:
+            yield f"{side.datacenter}: read the Consul catalog, config entries, gateways, WAN members and CA roots"
+    names = [proxy.id for side in evidence.sides for proxy in (side.sidecar, side.gateway) if proxy]
+    if names:
+        yield f"read Envoy counters before and after the request: {', '.join(names)}"
+
+
+def _summarize(evidence: Evidence, name: str) -> str:
+    found = evidence.measurements[name]
+    if name in (measurement_keys.ROUTERS, measurement_keys.MTU) and found.answers:
+        return "; ".join(found.answers)
+    time_s = found.total_s if found.rtt_s is None or name in measurement_keys.HANDSHAKES else found.rtt_s
+    took = f", {1000 * time_s:.1f} ms" if time_s is not None else ""
+    return f"{found.reason}{took}" + (f" ({found.sent - found.failed} of {found.sent})" if found.sent > 1 else "")

@@ -1,0 +1,327 @@
+"""Define the data that a trace reads and measures on a path between two sidecars.
+
+Times are in seconds, dates in UTC. Fields are empty or None if the data does not exist or could not be read.
+``Evidence.unavailable`` lists what could not be read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Literal
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.nodes import LostNode
+from meshkit.diagnosis.trace.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
+from meshkit.diagnosis.trace.hops import ServicePath
+from meshkit.diagnosis.trace.mesh import measurement_keys, responder
+from meshkit.diagnosis.trace.mesh.token_check import TokenCheck
+from meshkit.mesh.consul.envoy_proxy import Proxy
+
+API_SERVER = "API server"
+CONSUL = "Consul servers"
+LEADER = "Consul leader"
+FEDERATION_STATES = "Consul federation states"
+GATEWAYS = "mesh gateways in the Consul catalog"
+TAGGED_REQUEST = "tagged request"
+SOURCE_POD = "source pod"
+DESTINATION_POD = "destination pod"
+
+FILTER_BODIES = ("fault filter abort", "local_rate_limited", "Jwt ")
+"""The starts of the responses of Envoy's filters. The source's sidecar forwards them like those of the service."""
+
+Entries = Mapping[str, Mapping[str, Mapping[str, Any]]]
+"""Config entries by kind and name. Kinds that could not be read are missing."""
+
+
+@dataclass(frozen=True)
+class HealthCheck:
+    """A health check in the Consul catalog. ``status`` is passing, warning or critical."""
+
+    name: str
+    status: str
+    output: str = ""
+
+
+@dataclass(frozen=True)
+class Upstream:
+    """An upstream of a sidecar. The service connects to the upstream at the local ``port``."""
+
+    service: str
+    datacenter: str
+    port: int
+    mode: str = ""
+    config: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+
+@dataclass(frozen=True)
+class Instance:
+    """A service or sidecar in the Consul catalog. ``local`` is the address to which a sidecar forwards requests.
+
+    Sidecars in ``transparent`` mode need no upstreams within their datacenter.
+    """
+
+    id: str
+    node: str
+    address: str
+    port: int
+    checks: tuple[HealthCheck, ...] = ()
+    local: tuple[str, int] = ("", 0)
+    upstreams: tuple[Upstream, ...] = ()
+    transparent: bool = False
+    service: str = ""
+    config: Mapping[str, Any] = field(default_factory=dict, repr=False)
+
+    @property
+    def critical(self) -> tuple[HealthCheck, ...]:
+        """The critical health checks. Consul sends no requests to an instance with a critical check."""
+        return tuple(check for check in self.checks if check.status == "critical")
+
+
+@dataclass(frozen=True)
+class Rule:
+    """The intention that applies. ``action`` is allow, deny or permissions.
+
+    ``source`` and ``destination`` are empty for the ACL default. ``target`` is set if the path's destination is
+    redirected to another service, whose intentions apply.
+    """
+
+    action: str
+    source: str = ""
+    destination: str = ""
+    target: str = ""
+
+    @property
+    def exact(self) -> bool:
+        """Whether the intention names both services without a wildcard."""
+        return bool(self.source and self.destination) and "*" not in (self.source, self.destination)
+
+
+@dataclass(frozen=True)
+class ChainTarget:
+    """A service in a datacenter to which a discovery chain leads, perhaps only a subset of its instances.
+
+    ``passing`` is the number of healthy instances, or None if it could not be determined. ``allowed`` is False if
+    intentions deny all requests of the source.
+    """
+
+    service: str
+    subset: str
+    datacenter: str
+    failover: bool = False
+    filter: str = ""
+    passing: int | None = None
+    allowed: bool = True
+
+
+@dataclass(frozen=True)
+class Chain:
+    """The destination's discovery chain in the source's datacenter. ``error`` is set if Consul can't compile it."""
+
+    protocol: str = "tcp"
+    targets: tuple[ChainTarget, ...] = ()
+    error: str = ""
+
+
+@dataclass(frozen=True)
+class ConsulView:
+    """The data of one datacenter's Consul servers.
+
+    ``instances`` and ``sidecars`` belong to this end's service, ``peers`` are the destination's sidecars as seen from
+    the source. ``local_chain`` applies to upstreams without a datacenter. ``service_gateway_mode`` is set in the
+    source's service-defaults. ``gateways_critical`` is empty unless all mesh gateways are critical.
+    """
+
+    leader: str = ""
+    instances: tuple[Instance, ...] | None = ()
+    sidecars: tuple[Instance, ...] | None = ()
+    peers: tuple[Instance, ...] | None = None
+    chain: Chain | None = None
+    local_chain: Chain | None = None
+    rule: Rule | None = None
+    gateways: Mapping[str, tuple[tuple[str, int], ...]] = field(default_factory=dict)
+    lan_gateways: tuple[tuple[str, int], ...] = ()
+    gateways_critical: tuple[HealthCheck, ...] = ()
+    wan: Mapping[str, str] = field(default_factory=dict)
+    replication: str = ""
+    trust_domain: str = ""
+    roots: frozenset[str] = frozenset()
+    root_ends: datetime | None = None
+    gateway_mode: str = ""
+    service_gateway_mode: str = ""
+    gateway_instances: tuple[Instance, ...] = ()
+    entries: Entries = field(default_factory=dict, repr=False)
+
+
+@dataclass(frozen=True)
+class PathEnd:
+    """One end of the path: its cluster, Consul datacenter, pod and Envoys.
+
+    ``mismatched_services`` are gateway Services whose selector matches no gateway pod. ``unknown_tokens`` exist in
+    Secrets but not in Consul. ``ca`` and ``gossip`` are digests of the CA and the gossip key. ``half_open`` means that
+    the gateway received connection attempts that were never completed. ``wrong_target_port`` is the public Service's
+    target port if the gateway's pods don't have this port.
+    """
+
+    datacenter: str
+    context: str
+    namespace: str
+    primary: bool = False
+    reachable: bool = True
+    skew_s: float | None = None
+    gateway_desired: int | None = None
+    gateway_ready: int | None = None
+    gateway_pods: tuple[Pod, ...] = ()
+    gateway_address: tuple[str, int] | None = None
+    gateway_service: tuple[str, int] | None = None
+    gateway_lacks_address: bool = False
+    gateway_failure: str = ""
+    mismatched_services: tuple[str, ...] = ()
+    wrong_target_port: str = ""
+    consul: ConsulView | None = None
+    pod: Pod | None = None
+    other_pods: tuple[Pod, ...] = ()
+    sidecar: Proxy | None = None
+    gateway: Proxy | None = None
+    half_open: bool | None = None
+    unknown_tokens: tuple[str, ...] = ()
+    ca: str = ""
+    gossip: str = ""
+    dns_forwards: bool | None = None
+    lost_nodes: tuple[LostNode, ...] = ()
+    lost_gateways: int = 0
+    lost_instances: int = 0
+    """The numbers of gateway pods and of the service's pods on lost nodes. ``gateway_pods`` lacks these gateways."""
+    has_lost_service: bool = False
+    """Whether all healthy instances of the service are on lost nodes."""
+
+    @property
+    def chain(self) -> Chain | None:
+        """The discovery chain that this end's Consul servers report."""
+        return self.consul.chain if self.consul else None
+
+    @property
+    def has_one_sidecar(self) -> bool:
+        """Whether the service has only one sidecar, so that its counters include every request."""
+        return self.consul is not None and len(self.consul.sidecars or ()) == 1
+
+
+@dataclass(frozen=True)
+class Measurement:
+    """The result of probes from a cluster. ``reason`` is ok or a code of ``probes.reasons``."""
+
+    reason: str
+    detail: str = ""
+    rtt_s: float | None = None
+    total_s: float | None = None
+    sent: int = 1
+    failed: int = 0
+    resent: int = 0
+    answers: tuple[str, ...] = ()
+
+    @property
+    def ok(self) -> bool:
+        """Whether all probes succeeded."""
+        return self.reason == "ok"
+
+
+Ended = Literal["answered", "closed", "timeout", "not sent"]
+
+
+@dataclass(frozen=True)
+class TaggedRequest:
+    """The request that a trace sends from the source's pod to its sidecar, and the result.
+
+    ``is_forwarded`` is whether the response has the header that Envoy adds to responses from its upstream, or None
+    if the response's headers are incomplete. ``protocol`` is set if a server has answered in a known protocol other
+    than HTTP, and ``refusal`` is that server's error.
+    """
+
+    tag: str
+    ended: Ended
+    took_s: float = 0.0
+    status: int = 0
+    head: str = ""
+    port: int = 0
+    path: str = "/"
+    body: str = ""
+    is_forwarded: bool | None = None
+    protocol: str = ""
+    refusal: str = ""
+
+    @property
+    def denied(self) -> bool:
+        """Whether an Envoy answered that no intention allows the request."""
+        return "RBAC: access denied" in self.head
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """All data about a path. The keys of ``measurements`` are in ``measurement_keys``.
+
+    With ``by_name``, the source looks up the destination in DNS, so the request also depends on DNS.
+    """
+
+    route: ServicePath
+    taken_at: datetime
+    source: PathEnd
+    destination: PathEnd
+    request: TaggedRequest | None = None
+    measurements: Mapping[str, Measurement] = field(default_factory=dict)
+    unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
+    took_s: float = 0.0
+    by_name: bool = False
+    tokens: tuple[TokenCheck, ...] = ()
+
+    def find_error(self, name: str, datacenter: str = "") -> MeshkitError | None:
+        """Return the error that made a data source unavailable, or None if the data source was available."""
+        return self.unavailable.get(DataSource(name, datacenter))
+
+    @property
+    def sides(self) -> tuple[PathEnd, ...]:
+        """Both ends of the path, or one end if the path stays in its datacenter."""
+        return (self.source, self.destination) if self.route.crosses else (self.destination,)
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the destination answered the tagged request without a server error."""
+        request = self.request
+        if request is None or request.ended != "answered" or request.denied or request.status >= SERVER_ERROR:
+            return False
+        if request.refusal:
+            return False
+        lookup = self.measurements.get(measurement_keys.DNS) if self.by_name else None
+        is_from_envoy = self.is_refused_by_envoy or responder.find_responder(self) is not None
+        return (lookup is None or lookup.ok) and not self.is_answered_by_other and not is_from_envoy
+
+    @property
+    def is_refused_by_envoy(self) -> bool:
+        """Whether an Envoy returned a status below 500 itself, such as for a limit or a missing route.
+
+        In this case, the only instance of the service received nothing. Without counters, the response decides.
+        """
+        request = self.request
+        proxy = self.destination.sidecar
+        if request is None or not 0 < request.status < SERVER_ERROR:
+            return False
+        if request.status < CLIENT_ERROR and proxy and (self.source.sidecar or request.is_forwarded is not False):
+            return False  # find_responder decides from the sidecars' counters
+        if proxy is None or not self.destination.has_one_sidecar:
+            lacks_header = request.is_forwarded is False and "server: envoy" in request.head
+            is_from_source = self.source.sidecar is None and lacks_header
+            return is_from_source or (proxy is None and request.body.startswith(FILTER_BODIES))
+        there = self.route.destination
+        chain = self.source.chain
+        targets = {(target.service, target.datacenter) for target in chain.targets} if chain else set()
+        is_direct = targets <= {(there.service, there.datacenter)}
+        return is_direct and not proxy.growth("cluster.local_app.", "upstream_cx_rx_bytes_total")
+
+    @property
+    def is_answered_by_other(self) -> bool:
+        """Whether another program answered, because the source's Envoy does not listen on the upstream's port."""
+        proxy = self.source.sidecar
+        request = self.request
+        if proxy is None or request is None or not proxy.configured:
+            return False
+        return all(port != request.port for _, port in proxy.listeners.values())

@@ -1,0 +1,43 @@
+"""Report the recent restarts of the pods on a path through a federation."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from meshkit.diagnosis.trace.cause import Detection, Detections
+from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.pod_history import Restart
+
+MAX_LINES = 6
+
+
+@dataclass(frozen=True)
+class PathRestart:
+    """A restart with its place on the path."""
+
+    restart: Restart
+    hop: Hop
+    datacenter: str
+    context: str
+
+    def __str__(self) -> str:
+        return f"{self.datacenter}: {self.restart}"
+
+
+def describe_restarts(restarts: Iterable[PathRestart]) -> tuple[str, ...]:
+    """Return a line for each of the latest restarts."""
+    latest_first = sorted(restarts, key=lambda each: each.restart.age)
+    return tuple(dict.fromkeys(map(str, latest_first)))[:MAX_LINES]
+
+
+def detect_memory_kills(restarts: Iterable[PathRestart]) -> Detections:
+    """Yield the latest kill at each hop. Other restarts also happen during maintenance, so they are no findings."""
+    latest_last = sorted(restarts, key=lambda each: each.restart.time)
+    for hop, kill in {each.hop: each for each in latest_last if each.restart.is_out_of_memory}.items():
+        yield Detection(str(kill), kill.datacenter, hop, fix=create_memory_fix(kill.restart, kill.context))
+
+
+def create_memory_fix(restart: Restart, context: str) -> str:
+    """Return the fix for a container that ran out of memory."""
+    return f"give container {restart.container} more memory. Read its last log: {restart.create_log_command(context)}"

@@ -1,0 +1,108 @@
+"""Compare the endpoints of a Service. Causes at several hops depend on the results."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+
+from meshkit.base.kubernetes import get_labels
+from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
+from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.path import Backend, Endpoint
+from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, Attempt
+from meshkit.diagnosis.trace.sockets import Sockets
+
+MAX_CHANCE = 0.01
+WORKLOAD = "of workload"
+REVISION = "of revision"
+
+
+def find_empty(e: PlainEvidence) -> Backend | None:
+    """Return the Service if it has the port but no ready endpoint, and the requests fail accordingly."""
+    backend = e.backend
+    is_empty = backend and backend.is_empty and not backend.lacks_port
+    return backend if is_empty and e.may_not_connect else None
+
+
+def find_deaf(e: PlainEvidence) -> dict[Endpoint, Sockets]:
+    """Return the endpoints without a listener, if that explains the failure. They would refuse, not time out."""
+    is_refused = e.failure and e.may_not_connect and (e.failure.stage != "connect" or e.failure.error == REFUSED)
+    if not is_refused and e.transport != "UDP":
+        return {}
+    tables = {each: inside.after for each, inside in e.inside.items() if inside.after}
+    deaf = {each: table for each, table in tables.items() if not table.is_listening(each.address, each.port)}
+    return deaf if e.works or len(deaf) == len(tables) else {}
+
+
+def find_failing(e: PlainEvidence) -> dict[Endpoint, str]:
+    """Return the endpoints that always fail with their results, if all other endpoints always work."""
+    failing = _compare_requests(e, e.direct) or _compare_requests(e, e.nearby)
+    return failing if failing or (e.direct and not e.route) else _compare_statuses(e)
+
+
+def _compare_requests(e: PlainEvidence, results: Mapping[Endpoint, Sequence[Attempt]]) -> dict[Endpoint, str]:
+    odd = set() if e.failures else e.odd_statuses
+    passed = {each: [a.ok and a.status not in odd for a in found] for each, found in results.items()}
+    sure = {each: found for each, found in passed.items() if found[1:] or e.risk}
+    failing = {each: str(results[each][0]) for each, found in sure.items() if not any(found)}
+    others = [all(found) for each, found in passed.items() if each not in failing]
+    return failing if others and all(others) else {}
+
+
+def _compare_statuses(e: PlainEvidence) -> dict[Endpoint, str]:
+    odd = set() if e.failures else e.odd_statuses
+    bad = {each.status for each in e.failures} | odd
+    good = {each.status for each in e.attempts if each.ok} - odd
+    statuses = {each: inside.statuses for each, inside in e.inside.items() if inside.statuses}
+    failing = {each: f"HTTP status {min(found)}" for each, found in statuses.items() if found <= bad}
+    others = [found <= good for each, found in statuses.items() if each not in failing]
+    return failing if others and all(others) else {}
+
+
+def find_unreliable(e: PlainEvidence) -> list[Endpoint]:
+    """Return the endpoints that had all failures, if failures at random endpoints would hardly ever look like that."""
+    counts = {each: sum(not attempt.ok for attempt in found) for each, found in e.direct.items()}
+    failing = [each for each, count in counts.items() if count]
+    if not failing:
+        return []
+    chance = math.comb(len(counts), len(failing)) * (len(failing) / len(counts)) ** sum(counts.values())
+    return failing if chance < MAX_CHANCE else []
+
+
+def list_others(e: PlainEvidence, group: Sequence[Endpoint]) -> list[Endpoint]:
+    """Return the endpoints with which a group was compared."""
+    tested = next(each for each in (list(e.direct), list(e.nearby), list(e.inside)) if group[0] in each)
+    return [each for each in tested if each not in group]
+
+
+def find_shared(group: Sequence[Endpoint], others: Sequence[Endpoint]) -> dict[str, str]:
+    """Return the traits that all endpoints of a group have, and none of the others."""
+    shared = _get_traits(group[0]) if others else {}
+    for endpoint in (*group, *others):
+        traits = _get_traits(endpoint)
+        shared = {key: value for key, value in shared.items() if (traits.get(key) == value) == (endpoint in group)}
+    return {key: value for key, value in shared.items() if value}
+
+
+def describe_group(group: Sequence[Endpoint], others: Sequence[Endpoint]) -> str:
+    """Return the names of some endpoints, and what sets them apart from the others."""
+    names = ", ".join(map(str, group[:5]))
+    traits = " and ".join(f"{key} {value}" for key, value in find_shared(group, others).items())
+    return f"{names}, {'the only endpoint' if len(group) == 1 else 'all endpoints'} {traits}" if traits else names
+
+
+def _get_traits(endpoint: Endpoint) -> dict[str, str]:
+    traits = {"on node": endpoint.node, "in zone": endpoint.zone}
+    if pod := endpoint.pod:
+        labels = get_labels(pod)
+        revision = labels.get("pod-template-hash") or labels.get("controller-revision-hash", "")
+        owner = next((each["name"] for each in pod["metadata"].get("ownerReferences") or ()), "")
+        traits[WORKLOAD] = owner.removesuffix(f"-{revision}")
+        traits[REVISION] = revision
+        traits["with image"] = find_server(pod, endpoint.port).get("image", "")
+    return traits
+
+
+def has_overflow(e: PlainEvidence) -> bool:
+    """Return whether a destination pod dropped connections because of a full accept queue."""
+    return any(each.count("ListenOverflows") for each in e.inside.values())

@@ -1,0 +1,208 @@
+"""Detect causes between the source's node and the destination."""
+
+from __future__ import annotations
+
+from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.plain.arguments import is_private
+from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing, has_overflow
+from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
+from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, SLOW_S, Variation
+from meshkit.diagnosis.trace.plain.pod.messages import NO_HOST, NO_PORT, NO_ROUTE, REFUSED, RESET, TIMEOUT
+from meshkit.diagnosis.trace.plain.watch_log import Phase
+
+CAUSES = Causes[PlainEvidence]("network")
+
+
+def _is_unexplained(e: PlainEvidence) -> bool:
+    """Return whether the objects and the destination's sockets give no reason for lost connections."""
+    backend = e.backend
+    is_open = not backend or (backend.ready and not backend.source_ranges)
+    return bool(is_open) and e.leg.is_allowed and not has_overflow(e)
+
+
+def _has_other_port(e: PlainEvidence) -> bool:
+    return any(each.stage != "connect" or each.error == REFUSED for each in e.variations.get(Variation.OTHER_PORT, ()))
+
+
+def _is_capped(e: PlainEvidence) -> bool:
+    """Return whether some connections opened, and then no more."""
+    return bool(e.plateau and e.plateau.opened and e.plateau.error not in ("", NO_PORT)) and not has_overflow(e)
+
+
+@CAUSES.add(
+    "address_in_own_range",
+    "the address is in a range of the source's own cluster, so packets never leave it",
+    symptom="connections fail after 3 seconds, or reach the wrong pod",
+    evidence="the cluster's pod or Service range contains the address, but the destination is not there",
+    fix="use a current address; if two networks have overlapping ranges, connect through a load balancer",
+)
+def _detect_address_in_own_range(e: PlainEvidence) -> Detections:
+    if e.own_range and (e.first.backend or e.always_fails("connect", TIMEOUT, NO_HOST, NO_ROUTE)):
+        owner = f"{e.first.backend} is in {e.first.backend.context}" if e.first.backend else "no pod or Service has it"
+        yield Detection(f"{e.addresses[0]} is in {e.own_range} of {e.context}, but {owner}")
+
+
+@CAUSES.add(
+    "address_not_routed",
+    "the destination's address is internal to another cluster",
+    symptom="the address works only inside that cluster",
+    evidence="the address is a cluster IP, or a pod's address to which the source has no route",
+    fix="give the Service a load balancer or an Ingress, or route the pod ranges between the clusters",
+)
+def _detect_address_not_routed(e: PlainEvidence) -> Detections:
+    backend = e.first.backend
+    if backend and e.is_remote and not backend.is_external and e.always_fails("connect", NO_ROUTE, TIMEOUT):
+        is_virtual = backend.entrance == "cluster IP" and not e.arrives and e.leg.is_allowed
+        if is_virtual or e.always_fails("connect", NO_ROUTE):
+            yield Detection(f"{e.addresses[0]} is a {backend.entrance} in {backend.context} ({e.failure})")
+
+
+@CAUSES.add(
+    "no_route",
+    "a node or router reports that it can't reach the address",
+    symptom='connections fail with "network is unreachable" or "no route to host"',
+    evidence="the pod has no route, or an ICMP error ends each connection; "
+    "firewalls that reject packets can send the same error",
+    fix="check the address, then the routes and reject rules of the nodes, the network and the VPN",
+    severity="suspected",
+)
+def _detect_no_route(e: PlainEvidence) -> Detections:
+    if e.failed_lookup and e.failed_lookup.error == NO_ROUTE:
+        fix = "check the pod's routes, the network plugin on node {node}, and the name server's address"
+        yield Detection(f"the pod has no route to name server {', '.join(e.failed_lookup.servers)}", hop="dns", fix=fix)
+    is_reached = e.arrives or _has_other_port(e)
+    direct = {attempt.error for each, found in e.direct.items() if each.pod for attempt in found}
+    # Inside a cluster, a Service without rules causes the same error, but its pods respond. Nodes limit ICMP errors.
+    needs_route = e.is_remote or (direct and direct <= {NO_ROUTE, TIMEOUT} and e.always_fails("connect", NO_ROUTE))
+    if needs_route and e.always_fails("connect", NO_ROUTE, NO_HOST) and not is_reached and e.leg.is_allowed:
+        last = f"; the last router is {e.routers[-1]}" if e.routers else ""
+        yield Detection(f"{e.addresses[0]}: {e.failure}{last}")
+
+
+@CAUSES.add(
+    "replies_lost",
+    "packets reach the destination pod, but its replies don't return",
+    symptom="connections time out",
+    evidence="the destination has half-open connections from the trace, or gets an ICMP error for each reply",
+    fix="add a route back to {pod_address} or masquerade that address, and check stateless firewalls for the replies",
+)
+def _detect_replies_lost(e: PlainEvidence) -> Detections:
+    if not e.always_fails("connect", TIMEOUT) or has_overflow(e):
+        return
+    pods = [(each.before, each.after) for each in e.inside.values() if each.before and each.after]
+    half_open = {client for before, after in pods for client in after.half_open - before.half_open}
+    # Nodes can translate both the address and the port, but not to a public address.
+    ports = {each.local_port for each in e.attempts}
+    is_own = sum(port in ports or is_private(address) for address, port in half_open) >= len(e.attempts) / 2
+    rejected = sum(min(each.count("InDestUnreachs"), each.count("ListenDrops")) for each in e.inside.values())
+    if is_own:
+        yield Detection(f"the destination replied to {len(half_open)} connections, and no reply arrived")
+    elif rejected >= MIN_SAMPLES:
+        yield Detection(f"a router returned {rejected} of the destination's replies as unreachable")
+
+
+@CAUSES.add(
+    "port_filtered",
+    "packets to this port are dropped, while the address responds on other ports",
+    symptom="connections time out",
+    evidence="another port accepts or refuses connections, and no NetworkPolicy or source range explains the "
+    "difference",
+    fix="allow port {port} in the firewalls and security groups on the path, and check the load balancer's health "
+    "checks",
+    severity="suspected",
+)
+def _detect_port_filtered(e: PlainEvidence) -> Detections:
+    if not _has_other_port(e) or not _is_unexplained(e) or e.addresses[0] in e.routers:
+        return  # an address that forwards this port can have outdated targets, or NetworkPolicies behind it
+    if e.always_fails("connect", TIMEOUT) or (e.always_fails("connect", NO_HOST) and not e.arrives):
+        text = f"port {e.target.port} of {e.addresses[0]} fails ({e.failure}), and another port responds"
+        text += f"; routers: {' '.join(e.routers)}" if e.routers else ""
+        yield Detection(text if e.backend else f"{text}; to rule out a cluster's policies, add it with --context")
+
+
+@CAUSES.add(
+    "large_packets_dropped",
+    "the path drops large packets without reporting its MTU",
+    symptom="connections open, but TLS handshakes, uploads or large responses hang",
+    evidence="a large request times out, and succeeds in small packets",
+    fix="lower the MTU of the pod network or clamp the TCP MSS on the tunnel, and allow ICMP type 3 code 4",
+)
+def _detect_large_packets_dropped(e: PlainEvidence) -> Detections:
+    large = e.variations.get(Variation.LARGE, [])
+    hangs = large and all(each.error == TIMEOUT and each.stage != "connect" for each in large)
+    if hangs and e.works_with(Variation.SMALL_PACKETS) and not (e.works and e.failures):
+        text = "requests time out with full-size packets, and succeed with small packets"
+        yield Detection(text, severity="warning" if e.works else "error")
+
+
+@CAUSES.add(
+    "tls_name_filtered",
+    "the path drops TLS handshakes with this server name",
+    symptom="connections open, but the handshake hangs or is reset",
+    evidence="the same address responds to a handshake without the name",
+    fix="allow {host} in firewalls that inspect TLS, and check proxies that route by server name",
+)
+def _detect_tls_name_filtered(e: PlainEvidence) -> Detections:
+    unnamed = e.variations.get(Variation.NO_SERVER_NAME, [])
+    responds = unnamed and all(each.tls_s or "ALERT" in each.error for each in unnamed)
+    if responds and e.always_fails("tls", TIMEOUT, RESET) and not e.works_with(Variation.SMALL_PACKETS):
+        yield Detection(f"with the name {e.target.host}: {e.failure}; without a name, the server responds")
+
+
+@CAUSES.add(
+    "connections_capped",
+    "the path allows only a limited number of open connections",
+    symptom="new connections time out under load",
+    evidence="connections keep failing while earlier ones are open, and the destination's queue has room",
+    fix="add SNAT ports or addresses to the NAT gateway, check the firewalls' connection limits, or reuse connections",
+    severity="warning",
+)
+def _detect_connections_capped(e: PlainEvidence) -> Detections:
+    if e.plateau and _is_capped(e):
+        text = f"with {e.plateau.opened} open connections, no further one succeeds ({e.plateau.error})"
+        yield Detection(text, severity="suspected" if e.failure and e.failure.stage == "connect" else "warning")
+
+
+@CAUSES.add(
+    "idle_connections_dropped",
+    "the path forgets idle connections without closing them",
+    symptom="the first request after a pause hangs or is reset",
+    evidence="with --idle, a request or a TCP keepalive fails after the pause, while new connections work",
+    fix="send TCP keepalives more often, or raise the idle timeout of the load balancer or NAT gateway",
+    severity="warning",
+)
+def _detect_idle_connections_dropped(e: PlainEvidence) -> Detections:
+    idle = e.variations.get(Variation.IDLE, [])
+    if idle and all(each.stage == "idle" and each.error in (TIMEOUT, RESET) for each in idle):
+        yield Detection(f"connections don't survive a pause of {e.options.idle_s:g} s ({idle[0].error})")
+
+
+@CAUSES.add(
+    "handshakes_lost",
+    "the path loses packets",
+    symptom="some connections take a second longer, or time out",
+    evidence="several handshakes succeed only after a retransmission, and the destination's queue didn't overflow",
+    fix="check the links and the VPN for loss, and the nodes and NAT gateways for full connection tables",
+    severity="warning",
+)
+def _detect_handshakes_lost(e: PlainEvidence) -> Detections:
+    lost = sum(bool(each.syn_retransmits) for each in e.attempts)
+    if lost >= MIN_SAMPLES and not has_overflow(e) and not find_failing(e) and not _is_capped(e) and e.leg.is_allowed:
+        explains = e.works and e.failures and all(each.error == TIMEOUT for each in e.failures)
+        text = f"{lost} of {len(e.attempts)} handshakes needed a retransmission"
+        yield Detection(text, severity="suspected" if explains else "warning")
+    elif lost < MIN_SAMPLES and (text := e.describe_watched(Phase.CONNECT)):
+        yield Detection(text)
+
+
+@CAUSES.add(
+    "round_trip_slow",
+    "a round trip takes more than half a second",
+    symptom="all requests are slow",
+    evidence="even the fastest handshake is slower than between any two cloud regions",
+    fix="check the VPN and the routes for detours and full queues",
+    severity="warning",
+)
+def _detect_round_trip_slow(e: PlainEvidence) -> Detections:
+    if (fastest_s := min((each.connect_s for each in e.attempts if each.connect_s), default=0)) > SLOW_S / 2:
+        yield Detection(f"the fastest handshake took {1000 * fastest_s:.0f} ms")

@@ -1,0 +1,195 @@
+"""Send one request, and record how far it gets."""
+
+from __future__ import annotations
+
+import re
+import socket
+import struct
+import time
+from contextlib import ExitStack, suppress
+from functools import partial
+from http import HTTPStatus
+
+from meshkit.base.protocols import blocking, catalog
+from meshkit.base.protocols.steps import Answer, Hello, Inbox, decode
+from meshkit.base.protocols.urls import OVER_HTTP2, OVER_UDP, SCHEMES
+from meshkit.diagnosis.trace.plain.pod import handshake, http1, idle, messages
+from meshkit.diagnosis.trace.plain.pod.connections import create_socket, describe
+from meshkit.diagnosis.trace.plain.pod.messages import CLIENT, Attempt, Request
+from meshkit.diagnosis.trace.plain.pod.stalls import METER
+
+QUIET_S = 0.5
+"""The shortest time for which a connection without a request waits for a greeting."""
+
+CLOSING_S = 0.2
+
+# Offsets of tcpi_unacked and tcpi_total_retrans in struct tcp_info.
+UNACKNOWLEDGED = 24
+RETRANSMITS = 100
+TCP_INFO_BYTES = 104
+
+REFUSALS = {"refused": messages.REFUSAL, "doubtful": messages.DOUBTFUL_REFUSAL}
+GRPC_MARKERS = {
+    messages.MESH_DENIED: r"RBAC: access denied",
+    messages.UPSTREAM_FAILED: r"upstream connect error|no healthy upstream",
+}
+
+
+def send(request: Request) -> Attempt:
+    """Connect, listen for a greeting, complete TLS and send the request."""
+    attempt = Attempt(request.address, time=time.time())
+    stalled_s = METER.read()
+    kind = socket.SOCK_DGRAM if request.scheme in OVER_UDP else socket.SOCK_STREAM
+    with ExitStack() as stack:
+        watched = None
+        try:
+            connection = stack.enter_context(create_socket(request.address, kind))
+            if kind == socket.SOCK_DGRAM:
+                connection.connect((request.address, request.port))
+                _converse(connection, request, attempt, stack)
+                attempt.stage = "response"
+            else:
+                watched = stack.enter_context(connection.dup())  # TLS takes over the original socket
+                _connect(connection, request, attempt)
+                use = _use_after_pause if request.idle_s and SCHEMES[request.scheme].protocol != "http" else _use
+                use(connection, request, attempt, stack)
+        except (OSError, EOFError) as error:
+            attempt.error = describe(error)
+            attempt.unacknowledged = _read_counter(watched, UNACKNOWLEDGED) if watched else 0
+    attempt.stalled_s = METER.read() - stalled_s
+    return attempt
+
+
+def _connect(connection: socket.socket, request: Request, attempt: Attempt) -> None:
+    if request.segment_size:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, request.segment_size)
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    connection.settimeout(request.connect_timeout_s)
+    began = time.monotonic()
+    try:
+        connection.connect((request.address, request.port))
+    finally:
+        own, attempt.local_port = connection.getsockname()[:2]
+    attempt.connect_s = time.monotonic() - began
+    attempt.syn_retransmits = _read_counter(connection, RETRANSMITS)
+    connection.settimeout(request.timeout_s)
+    if request.proxy_protocol:
+        family = "TCP6" if ":" in own else "TCP4"
+        connection.sendall(f"PROXY {family} {own} {request.address} {attempt.local_port} {request.port}\r\n".encode())
+    if request.is_proxied and request.scheme == "https":
+        http1.open_tunnel(connection, request, attempt)
+
+
+def _use_after_pause(connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack) -> None:
+    """Pause before the first message, because a session without a login ends after it."""
+    try:
+        idle.pause(connection, request.idle_s, attempt)
+        if request.scheme == "tcp":
+            idle.send_keepalives(connection)
+        else:
+            _use(connection, request, attempt, stack)
+    finally:
+        attempt.stage = "idle"
+
+
+def _use(connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack) -> None:
+    scheme = SCHEMES[request.scheme]
+    attempt.stage = "tls" if scheme.has_tls else "response"
+    time.sleep(request.hold_s)
+    listen_s = request.listen_s if scheme.protocol else max(request.listen_s, QUIET_S)
+    greeting = blocking.listen(connection, listen_s) if listen_s else b""
+    expected = "http2" if scheme.protocol in OVER_HTTP2 else scheme.protocol
+    if greeting and (scheme.has_tls or expected == "http" or catalog.recognize(greeting) != expected):
+        _leave(connection, request, attempt, greeting)
+        return
+    connection.settimeout(request.timeout_s)
+    if scheme.has_tls:
+        connection = handshake.secure(connection, request=request, attempt=attempt, stack=stack)
+    if scheme.protocol == "http":
+        http1.get(connection, request, attempt)
+    elif scheme.protocol:
+        _converse(connection, request, attempt, stack, greeting)
+
+
+def _leave(connection: socket.socket, request: Request, attempt: Attempt, greeting: bytes) -> None:
+    """Reply to a greeting that the request didn't expect. That is a failure if the request names a protocol."""
+    attempt.received = len(greeting)
+    attempt.protocol = catalog.recognize(greeting)
+    answer = None
+    try:
+        _, answer = blocking.leave(connection, greeting, Hello(CLIENT), request.timeout_s)
+    except (OSError, EOFError):
+        if request.scheme == "tcp":
+            raise
+    if request.scheme != "tcp":
+        attempt.error = messages.NOT_HTTP if request.scheme == "http" else messages.FOREIGN
+    elif answer:
+        _note_answer(attempt, answer, greeting)
+    elif attempt.protocol == catalog.UNKNOWN and _is_closing(connection):
+        attempt.marker = messages.DOUBTFUL_REFUSAL
+        attempt.reply = decode(greeting)
+
+
+def _is_closing(connection: socket.socket) -> bool:
+    try:
+        blocking.listen(connection, CLOSING_S)
+    except (OSError, EOFError):
+        return True
+    return False
+
+
+def _converse(
+    connection: socket.socket, request: Request, attempt: Attempt, stack: ExitStack, greeting: bytes = b""
+) -> None:
+    scheme = SCHEMES[request.scheme]
+    hello = Hello(
+        CLIENT,
+        authority=request.authority,
+        path=request.path,
+        is_secure=scheme.has_tls,
+        user=request.user,
+        database=request.database,
+        tls_mode=request.tls_mode,
+        padding=request.padding,
+        asks_role=True,
+        headers=request.headers,
+    )
+    exchange = catalog.start(scheme.protocol, hello, Inbox(greeting))
+    timeout_s = request.connect_timeout_s if request.scheme in OVER_UDP else request.timeout_s
+    wrap = partial(handshake.secure, request=request, attempt=attempt, stack=stack)
+    conversation = blocking.Conversation(connection, timeout_s, wrap)
+    began = time.monotonic()
+    try:
+        answer = conversation.run(exchange)
+    finally:
+        attempt.received = len(greeting or conversation.received)
+    attempt.response_s = time.monotonic() - began
+    if attempt.tls_s and not scheme.has_tls:  # the exchange has started TLS itself
+        attempt.response_s -= attempt.tls_s
+    attempt.protocol = scheme.protocol
+    _note_answer(attempt, answer, greeting or conversation.received)
+
+
+def _note_answer(attempt: Attempt, answer: Answer, first_bytes: bytes) -> None:
+    if answer.outcome == "foreign" and not answer.status:
+        http1.note_foreign(attempt, first_bytes, messages.FOREIGN)
+        return
+    attempt.is_answer = True
+    attempt.status = answer.status
+    attempt.reply = answer.text
+    attempt.replica_set = answer.replica_set
+    attempt.members = answer.members
+    attempt.needs_login = answer.outcome == "login" or answer.status == HTTPStatus.UNAUTHORIZED
+    attempt.marker = REFUSALS.get(answer.outcome, "")
+    if answer.outcome == "foreign" and answer.status < HTTPStatus.INTERNAL_SERVER_ERROR:
+        attempt.marker = messages.NOT_GRPC
+    for marker, pattern in GRPC_MARKERS.items():
+        if attempt.protocol == "grpc" and re.search(pattern, answer.text):
+            attempt.marker = marker
+
+
+def _read_counter(connection: socket.socket, offset: int) -> int:
+    with suppress(OSError, AttributeError, struct.error):  # requests through a port forward also run on macOS
+        info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO_BYTES)
+        return int(struct.unpack_from("I", info, offset)[0])
+    return 0

@@ -1,0 +1,1 @@
+"""Install and operate the Consul federation."""

@@ -1,0 +1,96 @@
+"""Check the readiness, leaders and versions of Consul servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from meshkit.base.model.federation_state import DatacenterState, FederationState
+from meshkit.base.platforms.catalog import get_platform
+from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.consul import upgrades, versions
+
+READ_LOGS = "read the server logs: {kubectl} logs -l component=server --prefix --tail 50"
+
+
+def _find_unreachable(state: FederationState) -> Iterator[Violation]:
+    return (Violation(dc.name, dc.consul_error) for dc in state.datacenters if dc.consul_error)
+
+
+def _find_not_ready(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if not dc.error and not dc.servers:
+            yield Violation(dc.name, f"{dc.name}: no Consul server is running")
+        for server in dc.servers:
+            if not server.healthy:
+                yield Violation(dc.name, f"{dc.name}: {server.name} is not ready")
+
+
+def _find_no_leader(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if dc.consul and not dc.consul.leader:
+            yield Violation(dc.name, f"{dc.name}: the Consul servers have no leader")
+
+
+def has_fixed_consul(dc: DatacenterState) -> bool:
+    """Return whether a datacenter's nodes have only one version of Consul, so that an upgrade is impossible."""
+    platform = get_platform(dc.platform)
+    return bool(platform and platform.fixed_consul)
+
+
+def find_next_version(state: FederationState) -> str:
+    """Return the version to which the datacenter with the oldest Consul can be upgraded, or an empty string."""
+    running = [dc.consul_version for dc in state.datacenters if dc.consul_version]
+    return upgrades.find_next_version(min(running, key=versions.parse, default=""))
+
+
+def format_upgrade(version: str) -> str:
+    """Return the hint for an upgrade to a version, which may be only the first step to the newest series."""
+    series = upgrades.get_series(version)
+    newest = upgrades.SERIES[-1]
+    steps = series if series == newest else f"{series}, and later to {newest}"
+    return f"upgrade Consul to {steps}: meshkit upgrade --consul-version {version}"
+
+
+def _find_unsupported(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        why = upgrades.explain_end_of_support(dc.consul_version, state.seen_at.date())
+        if why and not has_fixed_consul(dc):
+            version = find_next_version(state)
+            yield Violation(dc.name, f"{dc.name}: {why}", hint=format_upgrade(version) if version else "")
+
+
+CHECKS = (
+    Check(
+        code="server_not_ready",
+        category="servers",
+        fact="all Consul servers are ready",
+        hint="find out why pods are missing or not ready: {kubectl} describe statefulsets,pods -l component=server",
+        find_violations=_find_not_ready,
+        needs="cluster",
+    ),
+    Check(
+        code="server_not_responding",
+        category="servers",
+        fact="Consul servers respond in all datacenters",
+        hint=READ_LOGS,
+        find_violations=_find_unreachable,
+        needs="cluster",
+        codes=frozenset({"servers_unreachable"}),
+    ),
+    Check(
+        code="leader_missing",
+        category="servers",
+        fact="all datacenters have a Consul leader",
+        hint=READ_LOGS,
+        find_violations=_find_no_leader,
+        codes=frozenset({"no_leader"}),
+    ),
+    Check(
+        code="consul_unsupported",
+        category="servers",
+        fact="HashiCorp still supports the Consul version of each datacenter outside the lab",
+        hint=format_upgrade(upgrades.find_next_version(versions.DEFAULTS.consul)),
+        find_violations=_find_unsupported,
+        on_failure="warn",
+    ),
+)

@@ -1,0 +1,116 @@
+"""Check the CA and the certificates of Consul servers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from meshkit.base.model.federation_state import CertificateState, FederationState
+from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.consul.names import CA, FUTURE_CERTS, KEEPER, SERVER_CERT
+from meshkit.mesh.pki.inspect import RENEW_BELOW
+
+NOTICE = timedelta(days=120)
+
+
+def _find_different_ca(state: FederationState) -> Iterator[Violation]:
+    found = {dc.name: c.fingerprint for dc in state.datacenters for c in dc.certificates if c.name == CA}
+    if len(set(found.values())) > 1:
+        yield Violation("", ", ".join(f"{name} trusts {fingerprint[:16]}" for name, fingerprint in found.items()))
+
+
+def _find_missing(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        missing = {CA, SERVER_CERT} - {c.name for c in dc.certificates}
+        if not dc.error and missing:
+            yield Violation(dc.name, f"{dc.name}: no valid certificate in Secret {', '.join(sorted(missing))}")
+
+
+def _find_invalid(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        for certificate in dc.certificates:
+            for fault in certificate.faults:
+                yield Violation(dc.name, f"{dc.name}: {certificate.name}: {fault}")
+
+
+def _find_expiring(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        for certificate in dc.certificates:
+            now = state.seen_at + timedelta(seconds=dc.skew_s)
+            if _get_share_left(certificate, now) < RENEW_BELOW:
+                text = f"{dc.name}: {certificate.name} expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC"
+                yield Violation(dc.name, text)
+
+
+def _find_stopped_renewal(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if dc.renewal.keeper_problem:
+            yield Violation(dc.name, f"{dc.name}: {dc.renewal.keeper_problem}")
+        elif dc.renewal.lacks_certificates:
+            text = f"{dc.name}: Secret {FUTURE_CERTS} has no usable certificate"
+            yield Violation(dc.name, text, hint="issue them on a machine with the CA key: meshkit federate")
+
+
+def _find_near_deadline(state: FederationState) -> Iterator[Violation]:
+    if (deadline := state.deadline) and timedelta() < deadline.at - state.seen_at < NOTICE:
+        text = f"{deadline.subject} expires on {deadline.at:%Y-%m-%d %H:%M} UTC"
+        yield Violation("", text, hint=f"replace it: {deadline.command}")
+
+
+def _get_share_left(certificate: CertificateState, now: datetime) -> float:
+    return (certificate.not_after - now) / (certificate.not_after - certificate.not_before)
+
+
+CHECKS = (
+    Check(
+        code="certificate_missing",
+        category="trust",
+        fact="all datacenters have a CA and a server certificate",
+        hint="restore the certificates: meshkit federate",
+        find_violations=_find_missing,
+        needs="cluster",
+    ),
+    Check(
+        code="ca_differs",
+        category="trust",
+        fact="all datacenters trust the same CA",
+        hint="restore the state directory from which the federation was created, then run: meshkit federate",
+        find_violations=_find_different_ca,
+        needs="cluster",
+        codes=frozenset({"server_ca_differs"}),
+    ),
+    Check(
+        code="certificate_invalid",
+        category="trust",
+        fact="all server certificates are valid and signed by the CA",
+        hint="replace the certificates: meshkit federate",
+        find_violations=_find_invalid,
+        needs="cluster",
+    ),
+    Check(
+        code="certificate_expiring",
+        category="trust",
+        fact="all certificates have at least a third of their lifetime left",
+        hint="renew the CA with meshkit rotate ca, and server certificates with: meshkit federate",
+        find_violations=_find_expiring,
+        needs="cluster",
+        on_failure="warn",
+    ),
+    Check(
+        code="renewal_stopped",
+        category="trust",
+        fact="all keepers can renew the server certificates",
+        hint=f"restore the keeper with meshkit federate, or find the cause: {{kubectl}} logs deploy/{KEEPER}",
+        find_violations=_find_stopped_renewal,
+        needs="cluster",
+        on_failure="warn",
+    ),
+    Check(
+        code="deadline_near",
+        category="trust",
+        fact=f"no certificate needs a command in the next {NOTICE.days} days",
+        hint="find the certificate and its command: meshkit status",
+        find_violations=_find_near_deadline,
+        on_failure="warn",
+    ),
+)

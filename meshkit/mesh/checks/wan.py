@@ -1,0 +1,121 @@
+"""Check WAN gossip and catalog queries between datacenters."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from meshkit.base.model.federation_state import FederationState
+from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.consul.names import probe_service
+
+CODES = frozenset({"wan_member_failed", "servers_apart"})
+ALLOW_GATEWAYS = (
+    "allow connections between all datacenters and the mesh gateways. Show the gateways' addresses with: meshkit status"
+)
+AFTER_NODE_LOSS = (
+    "wait 2 minutes until Consul has replaced its connections through the lost node, then run: meshkit check"
+)
+
+
+def _list_members(state: FederationState) -> set[str]:
+    """Return the servers that must be alive. Another check reports those on lost nodes."""
+    return {f"{server.name}.{dc.name}" for dc in state.datacenters for server in dc.servers if not server.is_lost}
+
+
+def find_missing_members(state: FederationState) -> dict[str, list[str]]:
+    """Return the datacenters whose WAN pool lacks servers, with the names of these servers."""
+    expected = _list_members(state)
+    missing = {dc.name: sorted(expected - dc.consul.wan.keys()) for dc in state.datacenters if dc.consul}
+    return {name: members for name, members in missing.items() if members}
+
+
+def _find_failed_members(state: FederationState) -> Iterator[Violation]:
+    expected = _list_members(state)
+    missing = find_missing_members(state)
+    for dc in state.datacenters:
+        if dc.consul:
+            if dc.name in missing:
+                yield Violation(dc.name, f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}")
+            for name, status in dc.consul.wan.items():
+                if name in expected and status != "alive":
+                    hint = _create_hint(state, dc.name, name.rpartition(".")[2])
+                    yield Violation(dc.name, f"{dc.name} marks {name} as {status}", hint=hint)
+
+
+def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
+    """Find servers whose new address other datacenters don't use yet.
+
+    Serf rejects a replaced server's new address until Serf has marked the server as failed. This usually takes half a
+    minute, but never happens if the new server responds soon enough.
+    Only pod addresses are compared, because an advertised address can outlive the pod.
+    """
+    for dc in state.datacenters:
+        current = {f"{server.name}.{dc.name}": server.address for server in dc.servers if server.address}
+        own = dc.consul.wan_addresses if dc.consul else {}
+        if not any(own.get(name) == address for name, address in current.items()):
+            continue
+        for other in state.datacenters:
+            known = other.consul.wan_addresses if other.consul else {}
+            for name, address in sorted(current.items()):
+                if known.get(name, address) != address:
+                    text = f"{other.name} has the old address {known[name]} of {name}, which is now at {address}"
+                    yield Violation(other.name, text)
+
+
+def _find_broken_links(state: FederationState) -> Iterator[Violation]:
+    for link in (each for each in state.links if each.is_known and not each.healthy):
+        text = f"{link.source} to {link.target}: {link.reason}"
+        yield Violation(link.source, text, hint=_create_hint(state, link.source, link.target))
+
+
+def _create_hint(state: FederationState, *datacenters: str) -> str:
+    """Return the hint for datacenters that have lost a node, or an empty string."""
+    return AFTER_NODE_LOSS if any(dc.lost_nodes for dc in state.datacenters if dc.name in datacenters) else ""
+
+
+def _find_missing_services(state: FederationState) -> Iterator[Violation]:
+    for dc in state.datacenters:
+        if not dc.consul:
+            continue
+        for other, services in dc.consul.catalogs.items():
+            if probe_service(other) not in services:
+                text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
+                yield Violation(other, text, hint=_create_hint(state, dc.name, other))
+
+
+ADDRESSES = Check(
+    code="server_address_outdated",
+    category="wan",
+    fact="all datacenters have the current addresses of all Consul servers",
+    hint="wait 3 minutes. If the warning remains, ignore it, "
+    "because requests use only the addresses of the mesh gateways",
+    find_violations=_find_old_addresses,
+    on_failure="warn",
+)
+CHECKS = (
+    Check(
+        code="wan_member_not_alive",
+        category="wan",
+        fact="all datacenters report all Consul servers as alive",
+        hint=ALLOW_GATEWAYS,
+        find_violations=_find_failed_members,
+        codes=CODES,
+    ),
+    ADDRESSES,
+    Check(
+        code="remote_server_unhealthy",
+        category="wan",
+        fact="each datacenter reaches the Consul servers of all other datacenters",
+        hint=ALLOW_GATEWAYS,
+        find_violations=_find_broken_links,
+        codes=CODES,
+    ),
+    Check(
+        code="remote_service_missing",
+        category="wan",
+        fact="each datacenter finds the services of other datacenters in Consul",
+        hint="first fix the connection if datacenters don't reach each other. Then read the log of the container that "
+        "registers the probe: {kubectl} logs -l app=mesh-probe,release=mesh-probe -c register --tail 50",
+        find_violations=_find_missing_services,
+    ),
+)

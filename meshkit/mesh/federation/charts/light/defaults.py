@@ -1,0 +1,37 @@
+"""Choose the version of Consul for the light chart in clusters that have only one, such as the lab's."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Note
+from meshkit.base.model.federation import CONSUL_VERSION_LABEL, Datacenter, Federation
+from meshkit.base.platforms.catalog import get_platform
+from meshkit.mesh.consul import images
+from meshkit.mesh.federation.context import Context
+
+
+def complete_settings(context: Context) -> Federation:
+    """Return the federation with the Consul version that each cluster needs."""
+    federation = context.federation
+    chosen = context.each(lambda dc: _choose_consul(context, dc))
+    return replace(federation, datacenters=tuple(chosen[dc.name] for dc in federation.datacenters))
+
+
+def _choose_consul(context: Context, datacenter: Datacenter) -> Datacenter:
+    """Return the datacenter with the Consul version of its nodes, if they can't pull the light chart's image."""
+    platform = get_platform(datacenter.platform)
+    if not platform or not platform.fixed_consul or images.get_user_image(datacenter.values):
+        return datacenter
+    try:
+        nodes = context.kube[datacenter.name].list_metadata("Node", "", selector=CONSUL_VERSION_LABEL)
+    except MeshkitError:
+        return datacenter
+    default = images.get_version(images.CONSUL)
+    version = nodes[0]["labels"][CONSUL_VERSION_LABEL] if nodes else default
+    if version == default:
+        return datacenter
+    context.observe(Note(f"using Consul {version}, because the lab has no image of {default}", datacenter.name))
+    values = images.pin_version(datacenter.values, version, context.federation.image_registry)
+    return replace(datacenter, values=values, consul_version=version)

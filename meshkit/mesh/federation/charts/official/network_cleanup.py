@@ -1,0 +1,60 @@
+"""Name and delete the objects of the network test, also those of a killed run before a change to the light chart."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from meshkit.base.errors import ForbiddenError
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.consul.names import NETWORK_TEST, PROBE
+from meshkit.mesh.federation import components
+from meshkit.mesh.federation.context import Context
+
+# The Jobs that replace the injector and the primary's servers in the test.
+LISTENER = f"{NETWORK_TEST}-injector"
+CLIENT = f"{NETWORK_TEST}-server"
+
+WEBHOOK_KIND = "ValidatingWebhookConfiguration"
+WEBHOOK = Ref(WEBHOOK_KIND, NETWORK_TEST)
+
+
+def find_new(context: Context) -> list[Datacenter]:
+    """Return the datacenters without a mesh probe. meshkit installs the probe only after Consul's injector works."""
+    found = context.each(lambda dc: components.has_object(context, dc, "Deployment", PROBE))
+    return [dc for dc in context.federation.datacenters if not found[dc.name]]
+
+
+def plan(context: Context, new: Sequence[Datacenter]) -> tuple[Change, ...]:
+    """Return the webhooks that killed runs have left in the datacenters from ``find_new``."""
+    why = "left by an interrupted run"
+    return tuple(Change("delete", str(WEBHOOK), dc.name, why) for dc in _find_left(context, new))
+
+
+def act(context: Context, new: Sequence[Datacenter]) -> None:
+    """Delete the objects that killed runs have left in the datacenters from ``find_new``."""
+    context.each(lambda dc: delete(context, dc), _find_left(context, new))
+
+
+def _find_left(context: Context, new: Sequence[Datacenter]) -> list[Datacenter]:
+    """Return the datacenters that have the webhook of a killed run. That run may have used the other chart."""
+
+    def has_webhook(dc: Datacenter) -> bool:
+        try:
+            return context.kube[dc.name].get(WEBHOOK) is not None
+        except ForbiddenError:  # the light chart doesn't need this permission
+            return False
+
+    found = context.each(has_webhook, new)
+    return [dc for dc in new if found[dc.name]]
+
+
+def delete(context: Context, dc: Datacenter) -> None:
+    """Delete the test's objects. The webhook is last, so that the next run notices an interruption."""
+    for kind, name in (("Service", NETWORK_TEST), ("Job", LISTENER), ("Job", CLIENT)):
+        with suppress(ForbiddenError):
+            context.kube[dc.name].delete(Ref(kind, name, dc.namespace))
+    with suppress(ForbiddenError):
+        context.kube[dc.name].delete(WEBHOOK)

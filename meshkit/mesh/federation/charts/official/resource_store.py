@@ -1,0 +1,245 @@
+"""Write config entries as custom resources in the primary's cluster, for the official chart."""
+
+# The chart's controller (configentry_controller.go of consul-k8s 1.9.11 and 2.0.3) restricts what can be written:
+#
+# - It does not change config entries that another program wrote. The entry's resource gets the condition Synced=False
+#   with reason ExternallyManagedConfigError. If both have the same content, only the resource's next change fails.
+# - If a resource has the annotation migrate-entry, the controller takes over an entry with the same content. While the
+#   annotation exists, later changes fail with MigrationFailedError. So a takeover needs two writes.
+# - Synced has no generation, so after a change it may describe the old content. Only Consul's entry shows that a change
+#   was applied. A condition is new if it differs from the condition before the write.
+#
+# So meshkit chooses how to write an entry:
+#
+# 1. If the entry has a custom resource, change the resource.
+# 2. If there is no entry, or the primary's controller wrote it, create a resource in Consul's namespace.
+# 3. If meshkit wrote the entry through the API, or the controller of a removed datacenter did, create a resource that
+#    takes over the entry.
+# 4. If the controller of another datacenter wrote the entry, raise an error, because its resource is in that cluster.
+# 5. If another program wrote the entry through the API, or a resource can't express the entry, use the API. If a
+#    resource took over the entry, the other program's next write would fail.
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from meshkit.base.errors import ConflictError, DeadlineError, MeshkitError, NotFoundError
+from meshkit.base.kubernetes import MANAGED, get_condition, kubectl
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.consul.config_entries import OWNED, describe
+from meshkit.mesh.consul.names import INJECTOR_SELECTOR
+from meshkit.mesh.federation.charts.official import controller, resources
+from meshkit.mesh.federation.compare_and_set import ConfigEntryStore, StoredEntry
+from meshkit.mesh.federation.context import Context
+
+TASK = "settings"
+WEBHOOK_S = 15.0
+"""Seconds within which the webhooks of a restarting injector must respond again."""
+
+
+class ResourceStore(ConfigEntryStore):
+    """A ``ConfigEntryStore`` that uses custom resources such as ServiceIntentions."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._primary = context.federation.primary
+        self._kube = context.kube[self._primary.name]
+        super().__init__(context.consul(self._primary.name))
+        self._watched = {self._primary.name: INJECTOR_SELECTOR}
+        self._pending: dict[Ref, Manifest | None] = {}
+        """The resources that were written or deleted, with the condition Synced that each had before."""
+
+    def read(self, kind: str) -> Mapping[str, StoredEntry]:
+        """Return Consul's entries and the custom resources of a kind by name."""
+        found = dict(super().read(kind))
+        for resource in self._list(resources.KINDS[kind]):
+            name = resources.get_entry_name(resource)
+            if name:
+                found[name] = StoredEntry(resources.create_entry(resource), resource)
+        return found
+
+    def write(self, before: StoredEntry | None, after: Manifest) -> bool:
+        """Create or replace an entry, with a custom resource if possible. Return False if it must be read again."""
+        if before and before.resource:
+            return self._change(before, after)
+        if before is None or self._is_from_controller(before.entry):
+            return self._create(resources.create_resource(after, self._primary.namespace, MANAGED))
+        if self._can_take_over(before.entry) and resources.is_expressible(before.entry):
+            self._take_over(resources.create_resource(before.entry, self._primary.namespace, MANAGED, migrate=True))
+            return False
+        return super().write(before, after)
+
+    def delete(self, before: StoredEntry) -> bool:
+        """Delete an entry and its custom resource. Return False if the entry must be read again."""
+        if before.resource is None:
+            self._check_datacenter(before.entry)
+            return super().delete(before)
+        ref = _ref(before.resource)
+        version = before.resource["metadata"]["resourceVersion"]
+        try:
+            self._kube.delete(ref, version=version)
+        except ConflictError:
+            return False
+        self._pending[ref] = get_condition(before.resource, "Synced")
+        left = super().read(before.entry["Kind"]).get(before.entry["Name"])
+        # The controller does not delete an entry that it did not write, even if it has a resource.
+        return left is None or self._is_from_controller(left.entry) or super().delete(left)
+
+    def wait_until_applied(self) -> None:
+        """Wait until Consul has applied all changed custom resources."""
+        pending = self._pending
+        self._pending = {}
+        if pending:
+            self._wait(pending, None)
+
+    def _list(self, kind: str) -> list[Manifest]:
+        try:
+            return [{**item, "kind": kind} for item in self._kube.list(kind)]
+        except NotFoundError as error:
+            raise controller.convert_error(error, self._primary) from error
+
+    def _create(self, resource: Manifest) -> bool:
+        try:
+            self._send(lambda: self._kube.create(resource))
+        except ConflictError as error:
+            self._check_name(resource, error)
+            return False
+        except MeshkitError as error:
+            if controller.is_duplicate_error(error):
+                return False
+            raise controller.convert_error(error, self._primary) from error
+        self._pending[_ref(resource)] = {}
+        return True
+
+    def _change(self, before: StoredEntry, after: Manifest) -> bool:
+        """Merge changes into a resource, and remove its annotation migrate-entry. Return False after a conflict."""
+        resource = before.resource or {}
+        ref = _ref(resource)
+        meta = resource["metadata"]
+        if meta.get("deletionTimestamp"):
+            self._wait({ref: get_condition(resource, "Synced")}, None)
+            return False
+        spec = resources.create_patch(resources.create_spec(before.entry), resources.create_spec(after))
+        patch: Manifest = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "spec": spec}
+        if resources.MIGRATE in (meta.get("annotations") or {}):
+            patch["metadata"]["annotations"] = {resources.MIGRATE: None}
+        try:
+            self._send(lambda: self._kube.patch(ref, patch))
+        except (ConflictError, NotFoundError):
+            return False
+        except MeshkitError as error:
+            raise controller.convert_error(error, self._primary) from error
+        self._pending[ref] = get_condition(resource, "Synced")
+        return True
+
+    def _send(self, request: Callable[[], Manifest]) -> None:
+        """Send a request. Retry while the webhooks don't respond, because the injector may be restarting."""
+        errors: list[MeshkitError] = []
+
+        def pending() -> str:
+            try:
+                request()
+            except MeshkitError as error:
+                if not controller.is_webhook_error(error):
+                    raise
+                errors.append(error)
+                return "webhook of Consul's injector does not respond yet"
+            return ""
+
+        try:
+            self._context.wait(TASK, self._primary.name, pending, timeout_s=WEBHOOK_S, pods=self._watched)
+        except DeadlineError as error:
+            raise (errors[-1] if errors else error) from error
+
+    def _take_over(self, resource: Manifest) -> None:
+        if self._create(resource):
+            ref = _ref(resource)
+            self._wait({ref: self._pending.pop(ref)}, self._primary.name)
+
+    def _check_name(self, resource: Manifest, error: MeshkitError) -> None:
+        """Raise MeshkitError if the existing resource with this name is for another destination."""
+        found = self._kube.get(_ref(resource))
+        kind = {"kind": resource["kind"]}
+        if found and resources.get_entry_name(found | kind) != resources.get_entry_name(resource):
+            name = resource["metadata"]["name"]
+            command = kubectl(self._primary.context, _ref(resource).namespace)
+            raise MeshkitError(
+                f"{resource['kind']} {name} already exists for another destination",
+                hint="save the resource, delete it, then create it with another name. Show it with: "
+                f"{command} get {resource['kind'].lower()} {name} -o yaml",
+                scope=self._primary.name,
+            ) from error
+
+    def _is_from_controller(self, entry: Manifest) -> bool:
+        """Return whether the primary's controller wrote an entry. The controller changes no other entries."""
+        return (entry.get("Meta") or {}).get(resources.DATACENTER) == self._primary.name
+
+    def _can_take_over(self, entry: Manifest) -> bool:
+        self._check_datacenter(entry)
+        meta = entry.get("Meta") or {}
+        return bool(meta.get(resources.DATACENTER)) or OWNED.items() <= meta.items()
+
+    def _check_datacenter(self, entry: Manifest) -> None:
+        """Raise MeshkitError if the controller of another datacenter manages an entry."""
+        owner = (entry.get("Meta") or {}).get(resources.DATACENTER, "")
+        if owner != self._primary.name and owner in [dc.name for dc in self._context.federation.datacenters]:
+            raise MeshkitError(
+                f"a custom resource in datacenter {owner} manages {describe(entry['Kind'], entry['Name'])}",
+                hint=f"change that {resources.KINDS[entry['Kind']]} resource, or create it in {self._primary.name} "
+                "instead",
+            )
+
+    def _wait(self, pending: Mapping[Ref, Manifest | None], migrated_to: str | None) -> None:
+        """Wait until Consul has applied each resource. Raise MeshkitError early for a new, permanent failure."""
+        last: dict[str, Manifest] = {}
+
+        def reason() -> str:
+            for ref, before in pending.items():
+                resource = self._kube.get(ref)
+                text = self._check_synced(ref, resource, before, migrated_to)
+                if text:
+                    last["resource"] = resource or {}
+                    return text
+            return ""
+
+        try:
+            self._context.wait(TASK, self._primary.name, reason, pods=self._watched)
+        except DeadlineError as error:
+            resource = last.get("resource")
+            error.hint = controller.get_hint(resource, self._primary) if resource else ""
+            raise
+
+    def _check_synced(
+        self, ref: Ref, resource: Manifest | None, before: Manifest | None, migrated_to: str | None
+    ) -> str:
+        if resource is None:
+            return ""
+        name = f"{ref.kind} {ref.name}"
+        if resource["metadata"].get("deletionTimestamp"):
+            return f"{name} not deleted yet"
+        condition = get_condition(resource, "Synced")
+        reasons = controller.PERMANENT_REASONS
+        if condition.get("status") == "False" and condition != before and condition.get("reason") in reasons:
+            raise MeshkitError(
+                f"Consul did not apply {name}: {condition['reason']}",
+                hint=controller.get_hint(resource, self._primary),
+                detail=str(condition.get("message") or ""),
+                scope=self._primary.name,
+            )
+        if condition.get("status") == "True" and self._is_in_consul(resource, migrated_to):
+            return ""
+        words = " ".join(filter(None, (condition.get("reason"), condition.get("message"))))
+        return f"{name} not synced yet" + (f": {words}" if words else "")
+
+    def _is_in_consul(self, resource: Manifest, migrated_to: str | None) -> bool:
+        wanted = resources.create_entry(resource)
+        for entry in self._consul.config_entries(wanted["Kind"]):
+            if entry["Name"] == wanted["Name"]:
+                owner = (entry.get("Meta") or {}).get(resources.DATACENTER)
+                return resources.is_applied(wanted, entry) and migrated_to in (None, owner)
+        return False
+
+
+def _ref(resource: Manifest) -> Ref:
+    meta = resource["metadata"]
+    return Ref(resource["kind"], meta["name"], meta["namespace"])

@@ -1,0 +1,46 @@
+"""Create the objects that the official chart lacks for its servers."""
+
+from __future__ import annotations
+
+import json
+
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.mesh.consul import names
+from meshkit.mesh.federation.manifests import create_object
+
+SERF_WAN_PORT = 8302
+
+
+def create_server_service(datacenter: Datacenter) -> Manifest:
+    """Create a Service for the servers' API, because the official chart has only a headless Service.
+
+    The mesh probe needs an address that doesn't change when pods restart. A datacenter with a single server also
+    advertises this address for WAN gossip.
+    """
+    ports = [("https", 8501, names.HTTPS_PORT), ("grpc-tls", 8503, names.OFFICIAL_GRPC_PORT)]
+    spec = {
+        "type": "ClusterIP",
+        "selector": {"app": "consul", "component": "server"},
+        "ports": [
+            *({"name": name, "protocol": "TCP", "port": port, "targetPort": target} for name, port, target in ports),
+            {"name": "serfwan-udp", "protocol": "UDP", "port": SERF_WAN_PORT, "targetPort": SERF_WAN_PORT},
+        ],
+    }
+    return create_object("Service", names.SERVER_API, datacenter) | {"spec": spec}
+
+
+def create_server_settings(datacenter: Datacenter, service: Manifest | None) -> Manifest:
+    """Create the ConfigMap with server settings that override those of the official chart.
+
+    - ``leave_on_terminate``: a primary that left the WAN pool can't rejoin after a restart (consul#12658).
+    - ``advertise_addr_wan``: other datacenters reject a server's new pod address for a minute or two. A single server
+      advertises the address of its ``service`` instead, which never changes.
+    """
+    config: dict[str, bool | str] = {"leave_on_terminate": False}
+    address = service["spec"].get("clusterIP") if service and datacenter.servers == 1 else None
+    if address:
+        config["advertise_addr_wan"] = address
+    return create_object("ConfigMap", names.SERVER_SETTINGS, datacenter) | {
+        "data": {"meshkit.json": json.dumps(config)}
+    }

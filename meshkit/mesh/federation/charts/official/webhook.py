@@ -1,0 +1,85 @@
+"""Add the conditions of ``pod_webhook`` to installed webhooks, and check that Kubernetes evaluates them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from meshkit.base import kubernetes
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import parse_version
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.consul.names import INJECTOR
+from meshkit.mesh.federation import components, markers
+from meshkit.mesh.federation.charts.official import pod_webhook
+from meshkit.mesh.federation.context import Context
+
+WEBHOOKS = Ref(pod_webhook.KIND, INJECTOR)
+
+
+def plan(context: Context) -> tuple[Change, ...]:
+    """Return a change for each cluster in which all pods depend on the injector."""
+    datacenters = context.federation.datacenters
+    found, _ = call_all({dc.name: partial(_find_unlimited, context, dc) for dc in datacenters})
+    why = "pods without a sidecar can't be created while the injector is down"
+    return tuple(Change("update", f"webhook {INJECTOR}", name, why) for name, webhooks in found.items() if webhooks)
+
+
+def act(context: Context) -> None:
+    """Add the conditions to the webhooks."""
+    names = {change.datacenter for change in plan(context)}
+    context.each(partial(_add_conditions, context), [dc for dc in context.federation.datacenters if dc.name in names])
+
+
+def check_versions(context: Context, versions: Mapping[str, str]) -> Iterator[MeshkitError]:
+    """Yield an error for each new cluster whose Kubernetes version ignores the conditions. Warn about existing ones.
+
+    Accept a cluster in which the user has limited the webhook.
+    """
+    for dc in context.federation.datacenters:
+        own_limit = any(kubernetes.get_value(dc.values, f"connectInject.{key}") for key in pod_webhook.USER_LIMITS)
+        if own_limit or _has_conditions(versions.get(dc.name, "")):
+            continue
+        text = f"with Kubernetes {versions[dc.name]}, the cluster can't create any pod while Consul's injector is down"
+        fix = (
+            "upgrade the cluster to Kubernetes 1.28 or later, or name the namespaces with sidecars in mesh.yaml: "
+            f"datacenters.{dc.name}.values.connectInject.namespaceSelector"
+        )
+        if components.has_object(context, dc, "Deployment", INJECTOR):
+            context.observe(Note(f"{text}. To prevent that, {fix}", dc.name))
+        else:
+            yield MeshkitError(text, hint=f"{fix}. Or use the chart without an injector: --chart light", scope=dc.name)
+
+
+def _has_conditions(version: str) -> bool:
+    """Return whether a Kubernetes version evaluates ``matchConditions``. Assume that an unknown version does."""
+    return (parse_version(version) or pod_webhook.MINIMUM_VERSION) >= pod_webhook.MINIMUM_VERSION
+
+
+def _find_unlimited(context: Context, dc: Datacenter) -> Manifest | None:
+    """Return the webhook configuration if it belongs to this datacenter, and needs and supports conditions."""
+    kube = context.kube[dc.name]
+    identity = context.state.identity()
+    found = kube.get(WEBHOOKS) if identity else None
+    webhook = pod_webhook.find_webhook([found] if found else [])
+    if identity is None or webhook is None or webhook.get("matchConditions"):
+        return None
+    marker = markers.read_marker(kube, dc.namespace)
+    is_ours = marker and marker.federation_id == identity.id
+    is_ours = is_ours and kubernetes.get_value(webhook, "clientConfig.service.namespace") == dc.namespace
+    return found if is_ours and _has_conditions(kube.version()) else None
+
+
+def _add_conditions(context: Context, dc: Datacenter) -> None:
+    found = _find_unlimited(context, dc)
+    if found is None:
+        return
+    injector = dc.values.get("connectInject")
+    conditions = {"matchConditions": pod_webhook.create_conditions(injector if isinstance(injector, Mapping) else {})}
+    webhooks = [one | conditions if one["name"] == pod_webhook.NAME else one for one in found["webhooks"]]
+    metadata = {"resourceVersion": found["metadata"]["resourceVersion"]}  # the chart's pods renew caBundle
+    context.kube[dc.name].patch(WEBHOOKS, {"metadata": metadata, "webhooks": webhooks})

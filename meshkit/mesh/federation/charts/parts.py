@@ -1,0 +1,288 @@
+"""Define the behavior of a Consul chart, with one protocol for each subject.
+
+A module implements a protocol if it has a function for each method. mypy checks this where ``chart.py`` assembles them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import Protocol
+
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.model.changes import Change, InstalledVersion, UpgradeTarget
+from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
+from meshkit.clusters.steps import Step
+from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.mesh.consul.config_entries import Entry
+from meshkit.mesh.consul.values import Values
+from meshkit.mesh.federation.compare_and_set import ConfigEntryStore
+from meshkit.mesh.federation.components import Workload
+from meshkit.mesh.federation.context import Context
+
+Pod = Manifest
+
+VERBS = ("get", "list", "create", "patch", "delete")
+"""What meshkit and Helm do with the objects of a chart."""
+
+
+class Source(Protocol):
+    """Where the chart's files come from."""
+
+    def get_path(self, federation: Federation, /) -> Path:
+        """Return the path of the chart. A chart from a repository exists only after ``download``."""
+
+    def find_download(self, federation: Federation, /) -> tuple[str, str] | None:
+        """Return the chart's repository and version, or None if the chart is a local file."""
+
+    def download(self, context: Context, datacenter: Datacenter, /) -> None:
+        """Download a datacenter's chart if it is missing. Raise MeshkitError if it is not the expected chart."""
+
+
+class HelmValues(Protocol):
+    """The chart's values, and what follows from them. No method reaches a cluster."""
+
+    def create_values(self, federation: Federation, datacenter: Datacenter, addresses: Mapping[str, str], /) -> Values:
+        """Return the values for the Consul release. ``addresses`` are the gateways' public addresses by datacenter."""
+
+    def create_objects(self, datacenter: Datacenter, read: Callable[[Ref], Manifest | None], /) -> Iterable[Manifest]:
+        """Return the objects other than Secrets that must exist before the release.
+
+        Apply each object before requesting the next one, because ``read`` may be asked for an earlier object.
+        """
+
+    def count_pods(self, datacenter: Datacenter, /) -> Mapping[str, int]:
+        """Return the number of pods for each part in ``Pods.requests``."""
+
+    def get_consul_version(self, federation: Federation, datacenter: Datacenter, /) -> str:
+        """Return the Consul version that runs unless the user names an image. Empty means meshkit's default."""
+
+    def get_probe_consul_image(self, federation: Federation, datacenter: Datacenter, /) -> str:
+        """Return the mesh probe's image of Consul, or an empty string for the default of the probe's chart."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class StaleFindings:
+    """What earlier installations have left: obstacles, remarks, and what ``Preflight.delete_stale`` deletes."""
+
+    problems: Sequence[MeshkitError] = ()
+    notes: Sequence[Note] = ()
+    deletions: Sequence[Change] = ()
+
+
+class Preflight(Protocol):
+    """What the chart needs from the clusters and from the user's values."""
+
+    def list_permissions(self, namespace: str, /) -> Sequence[Permission]:
+        """Return the permissions that the chart needs in addition to those of every federation."""
+
+    def check_platform_permissions(self, datacenter: Datacenter, refused: Sequence[str], /) -> Iterable[MeshkitError]:
+        """Return an error if the chart needs the platform's resources that the credentials can't create."""
+
+    def create_notes(self, federation: Federation, datacenter: Datacenter, kubernetes: str, /) -> Iterable[Note]:
+        """Return notes about the chart on a datacenter's platform and version of Kubernetes."""
+
+    def check_values(self, context: Context, reachable: Sequence[Datacenter], /) -> Sequence[MeshkitError]:
+        """Return the problems of all datacenters' values that show without rendering the chart."""
+
+    def check_rendering(self, context: Context, datacenter: Datacenter, is_installed: Callable[[], bool], /) -> None:
+        """Raise MeshkitError if the chart is unavailable, or can't be rendered and installed with the values."""
+
+    def find_stale(self, context: Context, datacenters: Sequence[Datacenter], /) -> StaleFindings:
+        """Return what earlier installations have left in these clusters."""
+
+    def find_obstacles(self, kube: Kube, datacenter: Datacenter, /) -> Iterable[MeshkitError]:
+        """Return the problems of ``find_stale`` for a cluster outside a federation, without running helm."""
+
+    def delete_stale(self, context: Context, /) -> None:
+        """Delete the unused objects of earlier installations that contain no data."""
+
+    def plan_network_test(self, context: Context, /) -> tuple[Change, ...]:
+        """Return what ``run_network_test`` tests and deletes."""
+
+    def run_network_test(self, context: Context, /) -> None:
+        """Raise MeshkitError if the network blocks a connection that the chart needs."""
+
+
+class PodWebhook(Protocol):
+    """The chart's webhook for new pods, on which pods without a sidecar must not depend."""
+
+    def check_versions(self, context: Context, versions: Mapping[str, str], /) -> Iterable[MeshkitError]:
+        """Return an error for each new cluster whose version of Kubernetes can't limit the webhook."""
+
+    def plan(self, context: Context, /) -> tuple[Change, ...]:
+        """Return a change for each cluster in which all pods depend on the webhook."""
+
+    def act(self, context: Context, /) -> None:
+        """Limit the installed webhooks to pods that ask for a sidecar."""
+
+
+class Installation(Protocol):
+    """How the Consul release is installed, and how its pods start."""
+
+    def start(self, context: Context, task: str, datacenter: Datacenter, wanted: ReleaseSpec, /) -> None:
+        """Install or upgrade the release if it is not up to date. Helm may still run when this returns."""
+
+    def wait_for_jobs(self, context: Context, task: str, datacenter: Datacenter, /) -> None:
+        """Wait until Helm and the chart's Jobs have ended."""
+
+    def watch_pods(self, context: Context, datacenters: Sequence[Datacenter], /) -> Context:
+        """Return a context whose waits also watch the pods on which these datacenters' other pods depend."""
+
+    def finish_start(self, context: Context, task: str, datacenter: Datacenter, workload: Workload, /) -> None:
+        """Remove what keeps a workload from working after it has become ready."""
+
+    def list_clients(self, context: Context, datacenter: Datacenter, /) -> Iterable[Workload]:
+        """Return the workloads that read the CA and log in only when they start, in the order of their restart."""
+
+
+class GatewayRegistration(Protocol):
+    """How Consul's catalog and tokens follow the replacement of a mesh gateway's pod, in the order of the calls."""
+
+    def wait_for_sidecars(self, context: Context, task: str, datacenter: Datacenter, /) -> None:
+        """Wait until sidecars would notice a new gateway."""
+
+    def register_starting(self, context: Context, datacenter: Datacenter, starting: Sequence[Pod], old: Pod, /) -> None:
+        """Give the new pods the catalog entries that they need to become ready."""
+
+    def hand_over(self, context: Context, datacenter: Datacenter, /) -> None:
+        """Leave the catalog entries of the ready new pods to the chart again."""
+
+    def deregister(self, context: Context, task: str, datacenter: Datacenter, old: Pod, /) -> None:
+        """Wait until the catalog no longer has an old pod that has left its Services."""
+
+    def list_abandoned(self, context: Context, datacenter: Datacenter, /) -> Sequence[Pod]:
+        """Return the pods that an interrupted run has not handed over."""
+
+    def delete_unused_tokens(self, context: Context, datacenter: Datacenter, /) -> None:
+        """Delete the tokens of gateway pods that are gone, unless Consul is unreachable."""
+
+
+class ConfigEntries(Protocol):
+    """How config entries reach Consul."""
+
+    def create_store(self, context: Context, /) -> ConfigEntryStore:
+        """Return the store through which meshkit changes the primary's config entries."""
+
+    def wait_until_writable(self, context: Context, task: str, /) -> None:
+        """Wait until the store of a new primary accepts writes. Its servers already have a leader."""
+
+    def describe_editing(self, federation: Federation, destination: str, /) -> str:
+        """Return a sentence with the command that leads to a destination's intentions."""
+
+    def create_manifests(self, datacenter: Datacenter, entries: Iterable[Entry], /) -> tuple[Manifest, ...]:
+        """Return the objects with which GitOps can apply config entries, or nothing if the chart has none."""
+
+
+class ApplicationPods(Protocol):
+    """The user's pods into which the chart has injected a proxy. meshkit never restarts them."""
+
+    def report_missing_sidecars(self, context: Context, /) -> None:
+        """Warn about pods that ask for a sidecar and have none."""
+
+    def report_old_sidecars(self, context: Context, /) -> None:
+        """Tell the user which effect an upgrade has on running pods."""
+
+    def plan_restarts(self, context: Context, /, *, has_new_ca: bool) -> tuple[Change, ...]:
+        """Return the pods that the user must restart for a new CA."""
+
+    def require_new_ca(self, context: Context, datacenters: Sequence[Datacenter], /) -> None:
+        """Raise MeshkitError if pods would reject certificates from the new CA of an unfinished rotation."""
+
+    def report_old_ca(self, context: Context, /) -> None:
+        """Tell the user if pods still trust a revoked CA."""
+
+
+class Upgrades(Protocol):
+    """How the versions of the chart and of Consul change."""
+
+    def resolve_target(self, context: Context, /, *, consul: str, chart: str, path: str) -> UpgradeTarget:
+        """Return the target for the user's versions and chart file. Raise UsageError if they don't fit."""
+
+    def update_images(self, federation: Federation, datacenter: Datacenter, target: UpgradeTarget, /) -> Values:
+        """Return the user's values with the images that an upgrade needs."""
+
+    def get_installed_target(
+        self, federation: Federation, datacenter: Datacenter, installed: InstalledVersion, /
+    ) -> UpgradeTarget:
+        """Return the target with which an upgrade returns to the installed versions."""
+
+    def complete(self, federation: Federation, target: UpgradeTarget, /) -> Federation:
+        """Return the federation after the upgrade of all datacenters."""
+
+    def check_changes(
+        self, federation: Federation, known: Federation, installed: Collection[str], /
+    ) -> Iterable[UsageError]:
+        """Return errors if ``federate`` would upgrade Consul in the ``installed`` datacenters through another chart."""
+
+
+class ServerTokens(Protocol):
+    """The ACL tokens that the chart itself creates for the primary's servers."""
+
+    def replace(self, context: Context, task: str, /) -> None:
+        """Make the restarted servers use one of meshkit's current tokens instead."""
+
+    def delete(self, consul: Consul, /) -> None:
+        """Delete these tokens in the primary."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RestoreActions:
+    """The shared procedures that a chart can use during a restore. It can't import them, because they use it."""
+
+    create_release: Callable[[Context, Datacenter], ReleaseSpec]
+    restart_clients: Callable[[Context, Datacenter], None]
+
+
+class Restore(Protocol):
+    """How the chart's pods get to work with restored data."""
+
+    def describe_outage(self, datacenter: Datacenter, /) -> str:
+        """Return a warning about requests that fail during a restore in a running cluster, or an empty string."""
+
+    def keep_access(
+        self, context: Context, datacenter: Datacenter, saved: Federation, /
+    ) -> AbstractContextManager[None]:
+        """Surround the loading of a snapshot of ``saved``, so that only the current datacenters have access."""
+
+    def adapt_data(
+        self, context: Context, datacenter: Datacenter, saved_at: datetime, actions: RestoreActions, /
+    ) -> AbstractContextManager[None]:
+        """Surround the restart of the servers, so that the restored data fits the pods that run now."""
+
+    def create_steps(
+        self, federation: Federation, datacenter: Datacenter, actions: RestoreActions, /
+    ) -> Sequence[Step[Context]]:
+        """Return the steps that the other datacenters need after the restore of a datacenter."""
+
+
+class Removal(Protocol):
+    """What ``helm uninstall`` doesn't remove, or can't remove safely, in the order of the calls."""
+
+    def list_deletions(self, context: Context, datacenter: Datacenter, /) -> Iterable[Deletion]:
+        """Return the data that meshkit deletes in addition to the release."""
+
+    def check_crds(self, context: Context, datacenters: Iterable[Datacenter], /) -> None:
+        """Raise MeshkitError if other controllers need CRDs that Helm would delete."""
+
+    def delete_custom_resources(self, context: Context, datacenter: Datacenter, /, *, has_primary: bool) -> None:
+        """Delete the resources that depend on the datacenter's Consul, and wait until they are gone."""
+
+    def delete_remaining(self, context: Context, datacenter: Datacenter, /) -> None:
+        """Delete what the chart's Jobs and programs have left after ``helm uninstall``."""
+
+    def find_leftovers(self, kube: Kube, datacenter: Datacenter, /) -> Iterable[str]:
+        """Return those objects as kind/name if they still exist."""
+
+    def describe_cluster_objects(self, kube: Kube, /) -> str:
+        """Return the text for the chart's objects outside its namespace, or an empty string if there are none."""
+
+    def revoke_logins(self, context: Context, name: str, /) -> None:
+        """Keep the pods of a removed datacenter from logging in to the primary."""

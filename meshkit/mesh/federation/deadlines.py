@@ -1,0 +1,118 @@
+"""Find the day on which a federation needs a person, because a certificate expires that nothing renews."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+
+from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import get_value, kubectl, secret_text
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.renewal import Deadline, RenewalState, find_first
+from meshkit.clusters.backends.base.consul import Consul
+from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.concurrent_calls import call_each, call_together
+from meshkit.clusters.pods import PodError
+from meshkit.mesh.consul import names
+from meshkit.mesh.federation import future_certificates
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.pki import inspect
+
+KEEPER_START_S = 30.0
+"""Seconds that ``federate`` waits for a keeper at its end. The mesh works without it, also without its image."""
+
+
+def read_certificates(kube: Kube, datacenter: Datacenter) -> tuple[str, str]:
+    """Return the CAs and the server certificate in a cluster's Secrets as PEM. A missing Secret's text is empty."""
+    ca, server = call_each(
+        kube.get, [Ref("Secret", name, datacenter.namespace) for name in (names.CA, names.SERVER_CERT)]
+    )
+    return secret_text(ca, "tls.crt"), secret_text(server, "tls.crt")
+
+
+def read_renewal(kube: Kube, datacenter: Datacenter, ca: str, server: str, now: datetime) -> RenewalState:
+    """Return when a datacenter's last usable server certificate ends. ``now`` is the cluster's time."""
+    future_end, problem = call_together(
+        lambda: future_certificates.read_end(kube, datacenter, ca, now),
+        lambda: _find_keeper_problem(kube, datacenter),
+    )
+    if not ca or not server:
+        return RenewalState(keeper_problem=problem)
+    end = inspect.inspect(server).not_after
+    if future_end and datacenter.has_keeper and not problem:
+        end = max(end, future_end)
+    if any(end == each.not_after for each in inspect.inspect_all(ca)):
+        deadline = Deadline(end, "the CA", "meshkit rotate ca")
+    else:
+        deadline = Deadline(end, f"the last server certificate of {datacenter.name}", "meshkit rotate certificates")
+    return RenewalState(deadline, problem, lacks_certificates=datacenter.has_keeper and future_end is None)
+
+
+def limit_to_served(state: RenewalState, consul: Consul, datacenter: Datacenter) -> RenewalState:
+    """Limit the deadline to the certificate in use while the keeper fails, because it can be older than the Secret."""
+    if not state.keeper_problem or state.deadline is None:
+        return state
+    try:
+        end = inspect.inspect(consul.certificate()).not_after
+    except MeshkitError:
+        return replace(state, deadline=None)
+    served = Deadline(end, f"the running servers' certificate in {datacenter.name}", "meshkit federate")
+    return replace(state, deadline=find_first(state.deadline, served))
+
+
+def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
+    """Return the end of the root CA of proxies and sidecars, or None if Consul has none yet."""
+    try:
+        roots = consul.ca_roots().get("Roots") or ()
+    except UnreachableError:  # also while a new secondary waits for the primary
+        return None
+    for root in roots:
+        if root["Active"]:
+            return Deadline(inspect.inspect(root["RootCert"]).not_after, "the mesh CA", "meshkit rotate mesh-ca")
+    return None
+
+
+def find_deadline(context: Context) -> Deadline | None:
+    """Return the deadline of a federation that was just updated, with a note about each obstacle to renewals."""
+    try:
+        found = context.each(lambda dc: _find_datacenter_deadline(context, dc))
+        return find_first(*found.values(), read_mesh_ca_deadline(context.consul(context.federation.primary.name)))
+    except MeshkitError as error:
+        context.observe(Note(f"can't read when the certificates expire: {error.text}", error.scope))
+        return None
+
+
+def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadline | None:
+    kube = context.kube[datacenter.name]
+    with suppress(DeadlineError, PodError):
+        context.wait(
+            "keeper",
+            datacenter.name,
+            lambda: _find_keeper_problem(kube, datacenter),
+            timeout_s=min(KEEPER_START_S, context.timeout_s),
+            pods={datacenter.name: f"app={names.KEEPER}"},
+        )
+    ca, server = read_certificates(kube, datacenter)
+    state = read_renewal(kube, datacenter, ca, server, kube.clock())
+    if state.keeper_problem:
+        command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{names.KEEPER}"
+        text = f"{state.keeper_problem}, so nothing renews the server certificate. To find the cause, run: {command}"
+        context.observe(Note(text, datacenter.name))
+    if state.lacks_certificates:
+        text = "to issue future server certificates, run this with the CA key and its passphrase: meshkit federate"
+        context.observe(Note(text, datacenter.name))
+    return state.deadline
+
+
+def _find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
+    """Return why the keeper renews no certificates, unless the user has turned it off."""
+    if not datacenter.has_keeper:
+        return ""
+    keeper = kube.get(Ref("Deployment", names.KEEPER, datacenter.namespace))
+    if keeper is None:
+        return "the keeper is not installed"
+    if get_value(keeper, "spec.replicas") == 0:
+        return "the keeper has 0 replicas"
+    return "" if get_value(keeper, "status.readyReplicas") else "the keeper is not ready"

@@ -1,0 +1,90 @@
+"""Choose the settings that depend on a datacenter's cluster: its platform, load balancer and numbers of pods."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Note
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.platforms import platform_detection
+from meshkit.base.platforms.catalog import get_catalog
+from meshkit.base.platforms.platform_detection import ClusterAttributes
+from meshkit.mesh.consul.placement import get_placement
+from meshkit.mesh.federation.cluster_features import read_features
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.preflight.capacity import NODE_FIELDS, Capacity, read_capacity
+
+# The default numbers of Consul servers and mesh gateways in a cluster with enough nodes.
+SERVERS = 3
+GATEWAYS = 2
+
+
+def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, MeshkitError], None]) -> Datacenter:
+    """Return the datacenter with its platform, load balancer and numbers of pods.
+
+    Keep existing settings, except for a load balancer whose controller the cluster doesn't have.
+    If the cluster can't be read, call ``on_error`` with the datacenter's name and the error.
+    """
+    stored = get_catalog().load_balancers.get(datacenter.load_balancer)
+    needed = stored.feature if stored else ""
+    if datacenter.load_balancer and datacenter.servers and datacenter.gateways and not needed:
+        return datacenter
+    try:
+        kube = context.kube[datacenter.name]
+        nodes = kube.list("Node", only=NODE_FIELDS)
+        features = read_features(kube)
+        signs = ClusterAttributes(
+            kube.api_groups(), version=kube.version(), nodes=nodes, server=kube.server, context=datacenter.context
+        )
+    except MeshkitError as error:
+        on_error(datacenter.name, error)
+        return replace(datacenter, servers=datacenter.servers or 1, gateways=datacenter.gateways or 1)
+    platform = platform_detection.detect_platform(signs)
+    balancer = platform_detection.detect_load_balancer(platform, features)
+    datacenter = _choose_numbers(context, datacenter, read_capacity(nodes, features))
+    if datacenter.load_balancer and needed in ("", *features):
+        return datacenter
+    if needed:
+        text = f"the cluster has no load balancer controller {datacenter.load_balancer}"
+        context.observe(Note(f"{text}. An existing gateway keeps its load balancer", datacenter.name))
+    return replace(
+        datacenter,
+        platform=platform.key if platform else "",
+        load_balancer=balancer.key if balancer else "",
+    )
+
+
+def _choose_numbers(context: Context, datacenter: Datacenter, capacity: Capacity) -> Datacenter:
+    """Return the datacenter with its numbers of servers and gateways.
+
+    By default, several servers or gateways are used only if each can run on its own node.
+    """
+    for_servers = _count_nodes(capacity, datacenter, "server")
+    for_gateways = _count_nodes(capacity, datacenter, "meshGateway")
+    servers = datacenter.servers or (SERVERS if for_servers >= SERVERS else 1)
+    gateways = datacenter.gateways or (GATEWAYS if for_gateways >= GATEWAYS else 1)
+    nodes = for_gateways if datacenter.servers else for_servers
+    chosen = dict[str, str]()
+    if not datacenter.servers:
+        chosen["--servers"] = _format(servers, "Consul server")
+    if not datacenter.gateways:
+        chosen["--gateways"] = _format(gateways, "mesh gateway")
+    if nodes > 1 and chosen:
+        has = "adds nodes when necessary" if capacity.autoscaled else f"has {nodes} nodes for these pods"
+        text = f"{' and '.join(chosen.values())}, because the cluster {has}"
+        other = "another number" if len(chosen) == 1 else "other numbers"
+        text += f". To choose {other}, use {' and '.join(chosen)}, or mesh.yaml"
+        context.observe(Note(text, datacenter.name))
+    return replace(datacenter, servers=servers, gateways=gateways)
+
+
+def _count_nodes(capacity: Capacity, datacenter: Datacenter, part: str) -> int:
+    """Return the number of nodes for a part's pods. A cluster that adds nodes has enough for the default numbers."""
+    nodes = len(capacity.find_nodes(get_placement(datacenter, part)))
+    return max(nodes, SERVERS) if capacity.autoscaled else nodes
+
+
+def _format(number: int, what: str) -> str:
+    return f"{number} {what}{'s' if number > 1 else ''}"

@@ -1,0 +1,108 @@
+"""Combine arguments or a mesh.yaml with an existing federation into the desired state."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation import DEFAULT_FEDERATION, Federation
+from meshkit.clusters import contexts
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired import lookup, merge
+from meshkit.mesh.federation.mesh_yaml import build
+from meshkit.mesh.federation.state.state_directory import State, known
+
+
+@dataclass(frozen=True)
+class DesiredState:
+    """The whole federation, including existing datacenters that were not named.
+
+    ``named`` are the contexts from the arguments or the mesh.yaml. ``guessed`` are the named contexts that join the
+    federation only after a confirmation, for example because the argument was only a part of the context's name.
+    """
+
+    federation: Federation
+    state: State
+    named: frozenset[str]
+    guessed: frozenset[str] = frozenset()
+
+
+def read(caller: Caller, clusters: Sequence[str], file: str, name: str, options: Mapping[str, Any]) -> DesiredState:
+    """Return the desired state. Without clusters and a file, return the state of the existing federation."""
+    if not file:
+        return from_arguments(caller, clusters, _choose_name(name, clusters, options.get("namespace", "")), options)
+    if clusters or name or options:
+        raise UsageError(
+            "--file can't be combined with clusters or options of the federation",
+            hint="set the clusters and options in the file",
+        )
+    return from_file(caller, build.load(file, known=known(), note=caller.say), file)
+
+
+def from_file(caller: Caller, wanted: Federation, file: str) -> DesiredState:
+    """Return the desired state for the federation that a file describes."""
+    # The file always contains the primary. Other clusters in the kubeconfig must not supply the CA or the chart.
+    state = _load(caller, wanted.name, wanted.primary.namespace, [dc.context for dc in wanted.datacenters])
+    identity = state.identity()
+    federation = merge.resolve(wanted, identity.federation if identity else None, None)
+    if identity:
+        lookup.show_changes(caller, f"{file} changes these settings:", identity, federation)
+    return DesiredState(federation, state, frozenset(dc.context for dc in wanted.datacenters))
+
+
+def _choose_name(name: str, clusters: Sequence[str], namespace: str) -> str:
+    """Return the given name, the federation of these clusters, without clusters the only one, or the default name."""
+    if not clusters:
+        found = lookup.find_everywhere(name, namespace, note="for a new federation, name at least two clusters")
+        return name or (found.federation.name if found else DEFAULT_FEDERATION)
+    if name:
+        return name
+    named = [contexts.find_context(cluster.split("=", 1)[-1]) for cluster in clusters]
+    return lookup.find_common(named, namespace) or DEFAULT_FEDERATION
+
+
+def from_arguments(caller: Caller, clusters: Sequence[str], name: str, options: Mapping[str, Any]) -> DesiredState:
+    """Return the desired state for ``CONTEXT`` or ``NAME=CONTEXT`` arguments and options of the federation."""
+    is_stored = name in known()
+    state = _load(caller, name, options.get("namespace", ""))
+    identity = state.identity()
+    members = {dc.context: dc.name for dc in identity.federation.datacenters if dc.context} if identity else {}
+    listed = read_contexts()
+    matched = dict[str, str]()
+
+    def find_context(word: str) -> str:
+        return matched.setdefault(word, contexts.find_context(word, listed))
+
+    existing = (name,) if identity else ()
+    found = build.from_arguments(
+        clusters, federation=name, find_context=find_context, members=members, known=existing, **options
+    )
+    named = frozenset(matched.values() or members)
+    found = replace(found, datacenters=tuple(dc for dc in found.datacenters if dc.context in named))
+    federation = merge.resolve(found, identity.federation if identity else None, options)
+    guessed = {context for word, context in matched.items() if word != context}
+    if identity and not is_stored and not members.keys() & matched.values():
+        if len(matched) >= build.MIN_CLUSTERS:
+            raise _create_unnamed_error(name, members)
+        guessed = set(matched.values())  # the user may not know the federation
+    return DesiredState(federation, state=state, named=named, guessed=frozenset(guessed - members.keys()))
+
+
+def _create_unnamed_error(name: str, members: Collection[str]) -> UsageError:
+    """Return the error for clusters that could join a federation that meshkit found, or form a new federation.
+
+    ``--yes`` must not decide this, because every administrator of a cluster can pretend to have a federation.
+    """
+    return UsageError(
+        f"federation {name} already exists in clusters that you did not name: {', '.join(members)}",
+        hint="to join that federation, also name one of its clusters. To create a new one, use --federation NAME",
+    )
+
+
+def _load(caller: Caller, name: str, namespace: str, contexts: Sequence[str] = ()) -> State:
+    """Return the state of a new federation, or of one on this machine or in these contexts (default: all)."""
+    found = lookup.find(name, namespace, contexts)
+    return lookup.load(caller, found) if found else lookup.select(name, caller.passphrase)

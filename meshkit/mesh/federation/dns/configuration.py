@@ -1,0 +1,230 @@
+"""Read how a cluster's DNS server is configured, and write meshkit's entry for a zone."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from meshkit.base.errors import ConflictError, MeshkitError
+from meshkit.base.kubernetes import MANAGED
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.platforms.catalog import DnsSetting, get_catalog
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.mesh.federation.cluster_features import read_features
+from meshkit.mesh.federation.dns import corefile
+from meshkit.mesh.federation.dns.zone import CONSUL, EDITORS, Zone, find_stub_address, use_udp
+from meshkit.mesh.federation.dns.zone import has_zone as is_forwarded
+
+NAMESPACE = "kube-system"
+CONFIG_MAPS = ("coredns", "coredns-custom", "kube-dns")
+PLACEHOLDER = "ADDRESS"
+"""A placeholder for the address of meshkit's DNS Service in a dry run, before the Service exists."""
+
+ADDRESS_ANNOTATION = "meshkit.dev/stub-domain"
+"""The annotation with the address in meshkit's stub domain. JSON has no comments that could mark the entry."""
+
+FIELD_MANAGER = "meshkit"
+ATTEMPTS = 5
+"""The maximum number of attempts to write a configuration that other clients are changing."""
+
+
+@dataclass(frozen=True)
+class Configuration:
+    """The DNS server's setting for a zone. ``address`` is the address of meshkit's Service, or empty.
+
+    ``enabled`` and ``disabled`` are the ``current`` value with and without meshkit's entry. ``user_object`` is the
+    object in which users forward the zone themselves.
+    """
+
+    setting: DnsSetting
+    address: str
+    found: Manifest | None = None
+    current: Any = None
+    enabled: Any = None
+    disabled: Any = None
+    user_object: str = ""
+    zone: Zone = CONSUL
+
+    @property
+    def ref(self) -> Ref:
+        """Return the object that contains the setting."""
+        kind, _, name = self.setting.object.partition("/")
+        return Ref(kind, name, NAMESPACE if kind == "ConfigMap" else "")
+
+    @property
+    def name(self) -> str:
+        """Return the object's name, or the kind of DNS server if its configuration is not in the Kubernetes API."""
+        return str(self.ref) if self.setting.object else self.setting.key
+
+    @property
+    def state(self) -> Literal["enabled", "disabled", "outdated", "user-defined", "manual"]:
+        """Return the state of the forwarding.
+
+        ``outdated`` means a wrong address. ``manual`` means that the configuration is not in the Kubernetes API.
+        """
+        if self.user_object:
+            return "user-defined"
+        if not self.setting.object:
+            return "manual"
+        if self.current == self.disabled:
+            return "disabled"
+        return "enabled" if self.address and self.current in (self.enabled, use_udp(self.enabled)) else "outdated"
+
+    @property
+    def needs_tcp(self) -> bool:
+        """Return whether meshkit's entry is correct, except that it forwards over UDP."""
+        return self.state == "enabled" and self.current != self.enabled
+
+    @property
+    def has_entry(self) -> bool:
+        """Return whether meshkit's entry exists.
+
+        In the state ``manual``, meshkit can't read the entry, so return whether meshkit's Service exists.
+        """
+        return self.state in ("enabled", "outdated") or (self.state == "manual" and bool(self.address))
+
+
+def read(kube: Kube, dc: Datacenter, zone: Zone = CONSUL) -> Configuration:
+    """Read the configuration of a cluster's DNS server."""
+    service = kube.get(Ref("Service", zone.service, zone.namespace or dc.namespace))
+    address = str(service["spec"]["clusterIP"]) if service else ""
+    configs = _read_config_maps(kube)
+    features = read_features(kube)
+    setting = next(each for each in get_catalog().dns if _fits(each, configs, features))
+    blank = Configuration(setting, address, zone=zone)
+    if not setting.object:
+        return blank
+    found = kube.get(blank.ref)
+    section, _, key = setting.field.partition(".")
+    current = _get_section(found, section).get(key)
+    if setting.format == "stub-domains" and _has_users_stub_domain(found, current, address, zone):
+        return replace(
+            blank,
+            found=found,
+            current=current,
+            enabled=current,
+            disabled=current,
+            user_object=str(blank.ref),
+        )
+    main = _get_section(configs.get("coredns"), "data").get(corefile.MAIN, "")
+    edit = EDITORS[setting.format]
+    try:
+        disabled = edit(current, "", main, zone)
+        enabled = edit(current, address or PLACEHOLDER, main, zone)
+    except MeshkitError as error:
+        error.scope = dc.name
+        error.hint = f"repair {blank.name} in namespace {NAMESPACE}"
+        raise
+    if setting.format == "corefile":
+        user_object = _find_corefile_zone(configs, {key: disabled or ""}, zone)
+    else:
+        user_object = str(blank.ref) if is_forwarded(disabled, zone) else ""
+    if user_object:
+        enabled = disabled  # CoreDNS does not start if two server blocks have the same zone
+    return replace(blank, found=found, current=current, enabled=enabled, disabled=disabled, user_object=user_object)
+
+
+def write(kube: Kube, dc: Datacenter, *, enabled: bool, udp: bool = False, zone: Zone = CONSUL) -> bool:
+    """Add or remove meshkit's entry, which forwards over TCP unless ``udp`` is set. Return whether anything changed."""
+    for _ in range(ATTEMPTS):
+        seen = read(kube, dc, zone)
+        value = seen.disabled
+        if enabled:
+            value = use_udp(seen.enabled) if udp else seen.enabled
+        if value == seen.current:
+            return False
+        try:
+            _save(kube, seen, value)
+        except ConflictError:
+            continue
+        return True
+    raise MeshkitError(
+        f"can't write the DNS configuration: other clients keep changing {seen.name}",
+        hint="run the command again later",
+        scope=dc.name,
+    )
+
+
+def has_zone(kube: Kube) -> bool:
+    """Return whether CoreDNS or kube-dns forwards the zone ``consul``, with meshkit's entry or a user's."""
+    configs = _read_config_maps(kube)
+    if "coredns" not in configs:
+        return is_forwarded(_get_section(configs.get("kube-dns"), "data").get("stubDomains"))
+    return bool(_find_corefile_zone(configs, {}, CONSUL))
+
+
+def _read_config_maps(kube: Kube) -> dict[str, Manifest]:
+    return {name: found for name in CONFIG_MAPS if (found := kube.get(Ref("ConfigMap", name, NAMESPACE)))}
+
+
+def _find_corefile_zone(configs: Mapping[str, Manifest], replaced: Mapping[str, str], zone: Zone) -> str:
+    """Return the ConfigMap through which CoreDNS forwards the zone, or an empty string. ``replaced`` overrides files.
+
+    Only the Corefile and its imports count. The ConfigMaps also contain hosts files, zone files and backups.
+    """
+
+    def get_files(name: str) -> dict[str, str]:
+        return {key: replaced.get(key, text) for key, text in _get_section(configs.get(name), "data").items()}
+
+    files = get_files("coredns")
+    custom = get_files("coredns-custom")
+    if corefile.has_zone(corefile.expand_imports(files, {}), zone.domain):
+        return "configmap/coredns"
+    return "configmap/coredns-custom" if corefile.has_zone(corefile.expand_imports(files, custom), zone.domain) else ""
+
+
+def _has_users_stub_domain(found: Manifest | None, text: str | None, address: str, zone: Zone) -> bool:
+    """Return whether users wrote a stub domain for the zone, even one that has the form of meshkit's entry.
+
+    meshkit's entry has the address of its Service or of its annotation. Entries of earlier versions have no annotation,
+    but the API server records whether meshkit wrote them.
+    """
+    metadata = _get_section(found, "metadata")
+    written = find_stub_address(text, zone)
+    is_ours = written in (address, _get_section(metadata, "annotations").get(_get_annotation(zone))) or any(
+        entry.get("manager") == FIELD_MANAGER and "f:stubDomains" in (entry.get("fieldsV1") or {}).get("f:data", ())
+        for entry in metadata.get("managedFields") or ()
+    )
+    return is_forwarded(text, zone) and not (written and is_ours)
+
+
+def _get_annotation(zone: Zone) -> str:
+    return ADDRESS_ANNOTATION if zone == CONSUL else f"{ADDRESS_ANNOTATION}-{zone.domain}"
+
+
+def _save(kube: Kube, seen: Configuration, value: Any) -> None:
+    section, _, key = seen.setting.field.partition(".")
+    if seen.found is None:
+        metadata = {"name": seen.ref.name, "namespace": seen.ref.namespace, "labels": dict(MANAGED)}
+        kube.create({"apiVersion": "v1", "kind": seen.ref.kind, "metadata": metadata, section: {key: value}})
+        return
+    metadata = seen.found["metadata"]
+    version = metadata["resourceVersion"]
+    labels = metadata.get("labels") or {}
+    if value is None and seen.found[section].keys() == {key} and MANAGED.items() <= labels.items():
+        kube.delete(seen.ref, version=version)
+    else:
+        changed: Manifest = {"resourceVersion": version}
+        if seen.setting.format == "stub-domains":
+            changed["annotations"] = {_get_annotation(seen.zone): find_stub_address(value, seen.zone) or None}
+        kube.patch(seen.ref, {"metadata": changed, section: {key: value}})
+
+
+def _fits(setting: DnsSetting, configs: Mapping[str, Manifest], features: Collection[str]) -> bool:
+    """Return whether a DNS setting from ``platforms.yaml`` applies to a cluster."""
+    if setting.feature and setting.feature not in features:
+        return False
+    if not setting.config:
+        return True
+    config = configs.get(setting.config)
+    if config is None or not re.search(setting.contains, _get_section(config, "data").get(corefile.MAIN, "")):
+        return False
+    applied = [entry for entry in config["metadata"].get("managedFields") or () if entry["operation"] == "Apply"]
+    return not setting.manager or setting.manager in [entry["manager"] for entry in applied]
+
+
+def _get_section(manifest: Manifest | None, name: str) -> dict[str, Any]:
+    """Return a section of a manifest, such as ``data`` or ``spec``, or an empty dictionary if it is missing."""
+    return (manifest or {}).get(name) or {}

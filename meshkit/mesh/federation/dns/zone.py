@@ -1,0 +1,157 @@
+"""Add meshkit's entry for a zone to the configuration of a DNS server, or remove it.
+
+meshkit's entry is marked and comes first. All other content stays the same, so removing the entry restores the original
+configuration.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from meshkit.base.errors import MeshkitError
+from meshkit.mesh.consul.names import DNS_PORT, DNS_SERVICE, DOMAIN
+from meshkit.mesh.federation.dns.corefile import find_root_port, normalize_zone
+from meshkit.mesh.federation.dns.corefile import has_zone as has_corefile_zone
+
+BYTE_ORDER_MARK = "\ufeff"
+"""The byte order mark, which CoreDNS accepts only at the start of a file."""
+
+_OVER_TCP = " {\n        force_tcp\n    }"
+"""The options of the plugin forward. Firewalls between nodes, as in terraform-aws-eks, allow UDP only on port 53."""
+
+
+@dataclass(frozen=True)
+class Zone:
+    """A zone that meshkit forwards to ``service``, in Consul's namespace by default. ``port`` is that of its pods.
+
+    ``owner`` marks the entry. Released versions would remove any entry whose owner begins with the word meshkit.
+    """
+
+    domain: str
+    owner: str
+    service: str
+    port: int
+    remover: str
+    """The command that removes the entry."""
+    namespace: str = ""
+    cache_s: int = 5
+    is_shuffled: bool = False
+    """Whether the addresses in cached answers change their order."""
+
+    @property
+    def marks(self) -> tuple[str, str]:
+        """Return the comments around the entry in a Corefile."""
+        return f"# BEGIN {self.owner}", f"# END {self.owner}"
+
+    @property
+    def block(self) -> re.Pattern[str]:
+        """Return the pattern of the entry in a Corefile."""
+        begin, end = self.marks
+        return re.compile(rf"{begin}\b.*?{end}\b[^\n]*\n?", re.DOTALL)
+
+    @property
+    def stub_domain(self) -> re.Pattern[str]:
+        """Return the pattern of the entry in JSON. A user's entry can have the same form."""
+        entry = rf'"{re.escape(self.domain)}" : \["([^"]+)"\]'
+        return re.compile(rf"\A{{{entry}}}\Z|{entry},? ")
+
+
+CONSUL = Zone(DOMAIN, owner="meshkit", service=DNS_SERVICE, port=DNS_PORT, remover="meshkit dns disable")
+"""Its entry precedes those of meshkit's other zones."""
+
+
+def create_block(address: str, corefile: str = "", zone: Zone = CONSUL) -> str:
+    """Return a server block that forwards the zone. It uses the port of the Corefile's root zone."""
+    port = find_root_port(corefile)
+    begin, end = zone.marks
+    shuffle = "    loadbalance\n" if zone.is_shuffled else ""
+    return (
+        f"{begin}: {zone.remover} removes this block\n"
+        f"{zone.domain}{':' if port else ''}{port} {{\n"
+        f"    errors\n    cache {zone.cache_s}\n{shuffle}    forward . {address}{_OVER_TCP}\n}}\n"
+        f"{end}\n"
+    )
+
+
+def use_udp(setting: Any) -> Any:
+    """Return a setting in which Consul's server block forwards over UDP, as earlier versions of meshkit wrote it."""
+    if not isinstance(setting, str):
+        return setting
+    return CONSUL.block.sub(lambda block: block[0].replace(_OVER_TCP, ""), setting)
+
+
+def edit_corefile(text: str | None, address: str, corefile: str, zone: Zone = CONSUL) -> str | None:
+    """Return a Corefile, or a file that it imports, with meshkit's entry. Without an address, remove the entry."""
+    rest = zone.block.sub("", text or "")
+    begin, end = zone.marks
+    if begin in rest or end in rest:
+        raise MeshkitError(f'found only one of the comments "{begin}" and "{end}" in the Corefile')
+    start = len(BYTE_ORDER_MARK) if rest.startswith(BYTE_ORDER_MARK) else 0
+    if first := CONSUL.block.match(rest, start):
+        start = first.end()
+    block = create_block(address, corefile, zone) if address else ""
+    return rest[:start] + block + rest[start:] or None
+
+
+def edit_stub_domains(text: str | None, address: str, _: str, zone: Zone = CONSUL) -> str | None:
+    """Return the JSON object from kube-dns's ConfigMap with meshkit's entry. Without an address, remove the entry."""
+    if zone != CONSUL and (first := find_stub_address(text)) and edit_stub_domains(text, first, "") == text:
+        others = edit_stub_domains(edit_stub_domains(text, "", ""), address, "", zone)
+        return edit_stub_domains(others, first, "")
+    rest = zone.stub_domain.sub("", text or "")
+    if not address:
+        return rest or None
+    entry = f'"{zone.domain}" : ["{address}"]'
+    comma = "," if _parse_stub_domains(rest) else ""
+    return rest.replace("{", f"{{{entry}{comma} ", 1) if rest else f"{{{entry}}}"
+
+
+def edit_servers(servers: list[Any] | None, address: str, _: str, zone: Zone = CONSUL) -> list[Any] | None:
+    """Return the servers of OpenShift's DNS operator with meshkit's entry. Without an address, remove the entry.
+
+    The operator adds defaults to each entry, so compare only the address.
+    """
+    ours = [server for server in servers or () if server["name"] == zone.owner]
+    if address and [server["forwardPlugin"]["upstreams"] for server in ours] == [[address]]:
+        return servers
+    rest = [server for server in servers or () if server["name"] != zone.owner]
+    entry = {"name": zone.owner, "zones": [zone.domain], "forwardPlugin": {"upstreams": [address]}}
+    return [*rest, entry] if address else rest or None
+
+
+EDITORS: Mapping[str, Callable[[Any, str, str, Zone], Any]] = {
+    "corefile": edit_corefile,
+    "stub-domains": edit_stub_domains,
+    "servers": edit_servers,
+}
+"""The functions that edit a DNS server's configuration, by the ``format`` in ``platforms.yaml``."""
+
+
+def has_zone(setting: Any, zone: Zone = CONSUL) -> bool:
+    """Return whether a Corefile, stub domains or a list of servers forward the zone."""
+    if isinstance(setting, list):
+        return any(zone.domain in map(normalize_zone, server.get("zones") or ()) for server in setting)
+    try:
+        return zone.domain in map(normalize_zone, _parse_stub_domains(setting))
+    except MeshkitError:
+        return has_corefile_zone(setting, zone.domain)
+
+
+def find_stub_address(text: str | None, zone: Zone = CONSUL) -> str:
+    """Return the address in a stub domain that has the form of meshkit's entry, or an empty string."""
+    found = zone.stub_domain.search(text or "")
+    return found[1] or found[2] if found else ""
+
+
+def _parse_stub_domains(text: str | None) -> dict[str, Any]:
+    try:
+        found = json.loads(text or "{}")
+    except (ValueError, RecursionError) as error:
+        raise MeshkitError("stubDomains is not valid JSON") from error
+    if not isinstance(found, dict):
+        raise MeshkitError("stubDomains is not a JSON object")
+    return found

@@ -1,0 +1,71 @@
+"""List what ``federate`` would change in a datacenter."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import cache
+
+from meshkit.base.errors import MeshkitError, NotFoundError
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.dns import forwarding_state
+from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.steps import gateways, trust
+
+
+def list_differences(context: Context, datacenter: Datacenter) -> tuple[str, ...]:
+    """Return a line for each change that ``federate`` would make. Without a state directory, check only DNS."""
+    return create_finder(context)(datacenter)
+
+
+def create_finder(context: Context) -> Callable[[Datacenter], tuple[str, ...]]:
+    """Return a function like ``list_differences`` that reads the gateways' addresses only once."""
+    reading = threading.Lock()
+
+    @cache
+    def read_addresses() -> Mapping[str, str]:
+        """Return the gateways' addresses by datacenter, or an empty mapping if an address is unknown."""
+        with suppress(MeshkitError):
+            return releases.get_gateway_addresses(context) or {}
+        return {}
+
+    def get_addresses() -> Mapping[str, str]:
+        with reading:
+            return read_addresses()
+
+    def find(datacenter: Datacenter) -> tuple[str, ...]:
+        changes = _find_changes(context, datacenter, get_addresses)
+        return tuple(f"{change.what}: {change.why or 'missing or changed'}" for change in changes)
+
+    return find
+
+
+def _find_changes(
+    context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
+) -> Iterator[Change]:
+    if forwarding_state.is_enabled(context, datacenter) and (
+        change := forwarding_state.find_change(context, datacenter)
+    ):
+        yield change
+    if context.state.identity() is None or context.state.ca_certificate() is None:
+        return
+    yield from trust.find_changes(context, datacenter, context.kube[datacenter.name].clock())
+    gateway = gateways.find_change(context, datacenter)
+    if gateway:
+        yield gateway
+        return
+    addresses = get_addresses()
+    if addresses:
+        for wanted in (
+            releases.create_consul_spec(context, datacenter, addresses),
+            releases.create_probe_spec(context, datacenter),
+        ):
+            try:
+                difference = releases.find_change(context, datacenter, wanted)
+            except NotFoundError as error:
+                difference = Change("verify", f"Helm release {wanted.name}", datacenter.name, error.message)
+            if difference:
+                yield difference

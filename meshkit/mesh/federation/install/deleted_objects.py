@@ -1,0 +1,66 @@
+"""Re-create objects that were deleted from the releases of meshkit's own charts. Helm reports these as deployed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.deploy import helm_releases
+from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.mesh.consul.names import KEEPER
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import releases
+
+
+def find_changes(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> list[Change]:
+    """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
+    return [
+        Change("create", str(ref), datacenter.name, f"deleted or stopped in Helm release {release.name}")
+        for release in _list_releases(context, datacenter, addresses)
+        for ref in _find_missing(context, datacenter, release)
+    ]
+
+
+def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
+    """Upgrade each release that lacks an object to its current values."""
+    for release in _list_releases(context, datacenter, addresses):
+        if _find_missing(context, datacenter, release):
+            helm = context.helm(datacenter.name)
+            helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
+
+
+def _list_releases(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> Iterator[ReleaseSpec]:
+    """Yield the releases whose objects neither GitOps nor a due upgrade re-creates."""
+    if context.federation.gitops:
+        return
+    consul = releases.create_consul_spec(context, datacenter, addresses)
+    for release in (consul, releases.create_probe_spec(context, datacenter)):
+        is_own = release.chart.parent == helm_releases.get_charts_directory()
+        if is_own and helm_releases.find_change(context, datacenter, release) is None:
+            yield release
+
+
+def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
+    rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
+    refs = [
+        Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
+        for each in rendered
+        if not releases.is_hook(each)
+    ]
+    found = call_each(context.kube[datacenter.name].get, refs)
+    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped_keeper(ref, item)]
+
+
+def _is_stopped_keeper(ref: Ref, item: Manifest) -> bool:
+    return (ref.kind, ref.name) == ("Deployment", KEEPER) and item["spec"]["replicas"] == 0
+
+
+def _get_kind(manifest: Manifest) -> str:
+    """Return the kind for a reference. The charts' other kinds, such as PodMonitor, have regular plurals."""
+    kind: str = manifest["kind"]
+    group, _, version = manifest["apiVersion"].rpartition("/")
+    return kind if kind in KINDS else f"{kind.lower()}s.{version}.{group}"

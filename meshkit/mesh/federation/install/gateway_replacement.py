@@ -1,0 +1,129 @@
+"""Replace the pods of a mesh gateway without failed requests.
+
+A rolling update fails requests. A load balancer can use a new pod minutes after it is ready. The official chart's
+gateways exit as soon as their pod is deleted, and sidecars use all gateways in Consul's catalog, even unhealthy ones
+(``OverrideHealth`` in agent/xds/endpoints.go). So for each old pod:
+
+1. It leaves its ReplicaSet, which starts a new pod. It stays in its Services.
+2. If the new pod needs a catalog entry to start, it gets one with the old pod's address until it is ready.
+3. As soon as the load balancer uses the new pod, the old pod leaves its Services and the catalog.
+4. It is deleted when it gets no more connections.
+"""
+
+from __future__ import annotations
+
+from meshkit.base.kubernetes import is_ready
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Manifest, Permission, Ref
+from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR
+from meshkit.mesh.federation import gateway_pods
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.gateway_pods import DRAINING_LABEL
+from meshkit.mesh.federation.install import gateway_rollout
+from meshkit.mesh.federation.install.load_balancer import Handover
+
+REPLACED_ANNOTATION = "meshkit.dev/replaced-for"
+
+
+def can_replace(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether the credentials may change and delete pods, which preflight doesn't require."""
+    kube = context.kube[datacenter.name]
+    return all(kube.can(Permission(verb, "pods", "", datacenter.namespace)) for verb in ("patch", "delete"))
+
+
+def replace_pods(context: Context, task: str, datacenter: Datacenter, reason: str) -> None:
+    """Replace the pods one by one, unless an earlier run has replaced them for the same reason."""
+    kube = context.kube[datacenter.name]
+    ref = Ref("Deployment", GATEWAY, datacenter.namespace)
+    finish_interrupted(context, task, datacenter)
+    deployment = kube.get(ref)
+    if deployment is None or (deployment["metadata"].get("annotations") or {}).get(REPLACED_ANNOTATION) == reason:
+        return
+    for pod in gateway_pods.list_pods(context, datacenter, GATEWAY_SELECTOR):
+        _detach(context, datacenter, pod)
+        _drain(context, task, datacenter, pod)
+    get_chart(context.federation).gateways.registration.delete_unused_tokens(context, datacenter)
+    kube.patch(ref, {"metadata": {"annotations": {REPLACED_ANNOTATION: reason}}})
+
+
+def is_interrupted(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether a replacement is unfinished."""
+    if gateway_rollout.is_paused(context, datacenter) or gateway_pods.list_pods(context, datacenter, DRAINING_LABEL):
+        return True
+    return bool(get_chart(context.federation).gateways.registration.list_abandoned(context, datacenter))
+
+
+def finish_interrupted(context: Context, task: str, datacenter: Datacenter) -> None:
+    """Finish a replacement that ``gateway_rollout.pause`` has delayed, or that an interrupted run has begun."""
+    if not is_interrupted(context, datacenter):
+        return
+    kube = context.kube[datacenter.name]
+    gateway_rollout.resume(context, task, datacenter, lambda: _detach_all(context, task, datacenter))
+    for pod in gateway_pods.list_pods(context, datacenter, DRAINING_LABEL):
+        if pod["status"].get("phase") in ("Succeeded", "Failed"):
+            kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
+        else:
+            _drain(context, task, datacenter, pod)
+    registration = get_chart(context.federation).gateways.registration
+    for pod in registration.list_abandoned(context, datacenter):
+        # The old pod is gone, so the chart deletes this pod's entry and token. A handover wouldn't restore them.
+        kube.delete(Ref("Pod", pod["metadata"]["name"], datacenter.namespace))
+    registration.delete_unused_tokens(context, datacenter)
+
+
+def _detach(context: Context, datacenter: Datacenter, pod: Manifest) -> None:
+    """Remove a pod from its ReplicaSet. With an owner, Kubernetes still deletes the pod if the chart is uninstalled."""
+    kube = context.kube[datacenter.name]
+    if deployment := kube.get(Ref("Deployment", GATEWAY, datacenter.namespace)):
+        owner = {"apiVersion": "apps/v1", "kind": "Deployment", "name": GATEWAY, "uid": deployment["metadata"]["uid"]}
+        detached = {"labels": {"pod-template-hash": None, DRAINING_LABEL: "true"}, "ownerReferences": [owner]}
+        kube.patch(Ref("Pod", pod["metadata"]["name"], datacenter.namespace), {"metadata": detached})
+
+
+def _detach_all(context: Context, task: str, datacenter: Datacenter) -> None:
+    """Detach the ready pods, as soon as sidecars would notice their replacements."""
+    get_chart(context.federation).gateways.registration.wait_for_sidecars(context, task, datacenter)
+    for pod in filter(is_ready, gateway_pods.list_new_pods(context, datacenter)):
+        _detach(context, datacenter, pod)
+
+
+def _drain(context: Context, task: str, datacenter: Datacenter, old: Manifest) -> None:
+    """Delete a detached pod after its replacement has taken over all new connections."""
+    name = old["metadata"]["name"]
+    handover = Handover(context, task, datacenter, old=name)
+    needed = _count_needed(context, datacenter, name)
+    registration = get_chart(context.federation).gateways.registration
+
+    def list_ready() -> list[str]:
+        return [pod["metadata"]["name"] for pod in gateway_pods.list_new_pods(context, datacenter) if is_ready(pod)]
+
+    watched = {datacenter.name: GATEWAY_SELECTOR}
+    context.wait(task, datacenter.name, lambda: _start_new_pods(context, datacenter, old, needed), pods=watched)
+    registration.hand_over(context, datacenter)
+    handover.wait_for_arrival(list_ready, needed)
+    gateway_pods.set_label(context, old, datacenter, "component", None)
+    registration.deregister(context, task, datacenter, old)
+    handover.wait_for_departure()
+    context.kube[datacenter.name].delete(Ref("Pod", name, datacenter.namespace))
+
+
+def _count_needed(context: Context, datacenter: Datacenter, old: str) -> int:
+    """Return how many of the Deployment's pods must work before an old pod ends. Other old pods still stand in."""
+    deployment = context.kube[datacenter.name].get(Ref("Deployment", GATEWAY, datacenter.namespace))
+    replicas = int(deployment["spec"]["replicas"]) if deployment else 0
+    detached = gateway_pods.list_pods(context, datacenter, f"{GATEWAY_SELECTOR},{DRAINING_LABEL}")
+    standing_in = sum(is_ready(pod) for pod in detached if pod["metadata"]["name"] != old)
+    return max(replicas - standing_in, 1) if replicas else 0
+
+
+def _start_new_pods(context: Context, datacenter: Datacenter, old: Manifest, needed: int) -> str:
+    """Help the new pods to start. Return what is missing, or an empty string.
+
+    Don't wait for further pods without a node, because they may need the old pod's place.
+    """
+    pods = gateway_pods.list_new_pods(context, datacenter)
+    starting = [pod for pod in pods if not is_ready(pod)]
+    get_chart(context.federation).gateways.registration.register_starting(context, datacenter, starting, old)
+    is_complete = len(pods) - len(starting) >= needed and not any(pod["spec"].get("nodeName") for pod in starting)
+    return "" if is_complete else "new mesh gateway not ready yet"

@@ -1,0 +1,290 @@
+"""Create a ``Federation`` from command-line arguments or mesh.yaml."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from meshkit.base.config import file, proxy_settings
+from meshkit.base.config.names import RULE, datacenter_name, is_valid
+from meshkit.base.config.problem import MAX_PROBLEMS, Problem, Where, create_usage_error
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation import DEFAULT_FEDERATION, Datacenter, Federation
+from meshkit.mesh.consul import metrics
+from meshkit.mesh.federation.charts.description import ChartDescription
+from meshkit.mesh.federation.mesh_yaml import consul_chart, schema
+from meshkit.mesh.federation.mesh_yaml.schema import DatacenterSchema, FederationSchema
+from meshkit.provision import validation
+from meshkit.provision.spec import Backend, ClusterSpec
+
+MIN_CLUSTERS = 2
+DIGITS = "digits"
+_EXAMPLE = "print an example of a mesh.yaml with comments: meshkit init aks eks"
+_CONTEXTS = "list your clusters: meshkit discover"
+_OPTIONS = "correct the arguments. To list all options, run the command with --help"
+
+_CAPITAL = re.compile(r"[A-Z]")
+_UNDERSCORE = re.compile(r"_(.)")
+_REPEATED = {"gatewaySourceRanges": "gatewaySourceRange"}
+"""Keys of lists in mesh.yaml, and the repeatable command-line options for these lists."""
+
+SETTINGS = {
+    "namespace": "namespace",
+    "servers": "servers",
+    "gateways": "gateways",
+    "gateway_port": "gatewayPort",
+    "gateway_internal": "gatewayInternal",
+    "gateway_source_ranges": "gatewaySourceRanges",
+    "gateway_annotations": "gatewayAnnotations",
+    "gateway_address": "gatewayAddress",
+    "api_server": "k8sAuthMethodHost",
+    "export_namespaces": "exportNamespaces",
+    "export_endpoints": "exportEndpoints",
+    "values": "values",
+    "probe": "probe",
+}
+"""Fields of ``Datacenter`` and their keys in mesh.yaml."""
+
+_OWNED = {
+    ("global", "name"): "meshkit finds Consul's objects by this name",
+    ("global", "datacenter"): "the name is the datacenter's key in mesh.yaml",
+    ("server", "replicas"): "use the key servers",
+    ("meshGateway", "replicas"): "use the key gateways",
+    ("meshGateway", "containerPort"): "meshkit's Service uses this port",
+}
+"""Helm values that only meshkit can set, with the reasons."""
+
+
+@dataclass(frozen=True)
+class MeshFile:
+    """The content of a mesh.yaml. ``clusters`` are the datacenters with the key ``cloud``."""
+
+    federation: Federation
+    clusters: Mapping[str, ClusterSpec]
+    backend: Backend | None
+    applications: tuple[Path, ...]
+    digits: tuple[str, ...]
+    """The datacenters for the frontend and the backend of the digit application, if the file lists it."""
+
+
+def from_arguments(
+    clusters: Sequence[str],
+    *,
+    federation: str = DEFAULT_FEDERATION,
+    find_context: Callable[[str], str] = str,
+    members: Mapping[str, str] | None = None,
+    known: Sequence[str] = (),
+    **options: Any,
+) -> Federation:
+    """Create a federation from ``CONTEXT`` or ``NAME=CONTEXT`` arguments. The first cluster is the default primary.
+
+    ``find_context`` returns the full name of a context. ``members`` are the names of existing datacenters by context.
+    They stay, even if ``clusters`` doesn't contain them. ``options`` are keys of mesh.yaml in snake case. A federation
+    in ``known`` already exists and may have only one datacenter. Raise UsageError with all problems.
+    """
+    named, problems = _name_datacenters(clusters, find_context, members or {})
+    given = {_UNDERSCORE.sub(lambda letter: letter[1].upper(), key): value for key, value in options.items()}
+    data = {
+        "federation": federation,
+        **{key: list(value) if isinstance(value, tuple) else value for key, value in given.items()},
+        "datacenters": {name: {"context": context} for name, context in named.items()},
+    }
+    found, faults = _validate(data, Path.cwd(), problems, known)
+    if found is None:
+        raise create_usage_error("arguments", faults, _format_problem, _OPTIONS)
+    return found.federation
+
+
+def load(path: Path | str, *, known: Sequence[str] = (), note: Callable[[str], None] = lambda _: None) -> Federation:
+    """Return the federation of a mesh.yaml, like ``load_file``."""
+    return load_file(path, known=known, note=note).federation
+
+
+def from_data(data: Mapping[str, Any]) -> MeshFile:
+    """Validate a mesh.yaml that meshkit has built from arguments."""
+    found, faults = _validate(data, Path.cwd(), (), ())
+    if found is None:
+        raise create_usage_error("arguments", faults, _format_problem, _OPTIONS)
+    return found
+
+
+def load_file(
+    path: Path | str, *, known: Sequence[str] = (), note: Callable[[str], None] = lambda _: None, hint: str = _EXAMPLE
+) -> MeshFile:
+    """Read a mesh.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
+
+    A federation in ``known`` already exists and may have only one datacenter. ``note`` receives a line for each
+    ambiguous Helm value. ``hint`` is for problems without their own hint.
+    """
+    name, read = file.read(path, hint, _is_for_helm)
+    if file.is_app_yaml(read.data):
+        hint = "pass it to meshkit deploy, or pass its path to meshkit render"
+        raise UsageError(f"{name} is an app.yaml, but a mesh.yaml is expected", hint=hint)
+    found, faults = _validate(read.data, Path(path).parent, read.problems, known)
+    if found is None:
+        raise file.create_error(name, read, faults, hint)
+    once = {each.line: each for each in reversed(read.notes)}  # aliases repeat a line
+    for line in sorted(once)[:MAX_PROBLEMS]:
+        note(file.format_problem(name, read, once[line]))
+    return found
+
+
+def _is_for_helm(where: Where) -> bool:
+    return where[:1] == ("datacenters",) and where[2:3] in (("values",), ("probe",))
+
+
+def _name_datacenters(
+    clusters: Sequence[str], find_context: Callable[[str], str], members: Mapping[str, str]
+) -> tuple[dict[str, str], list[Problem]]:
+    """Return the contexts by datacenter name, and problems such as two contexts with the same name."""
+    pairs = [_parse_cluster(cluster, find_context, members) for cluster in clusters]
+    contexts = {context for _, context in pairs}
+    pairs += [(name, context) for context, name in members.items() if context not in contexts]
+    named: dict[str, str] = {}
+    problems: list[Problem] = []
+    for name, context in pairs:
+        if name not in named:
+            named[name] = context
+        elif named[name] == context:
+            problems.append(Problem((), f"cluster {context} is given twice", "remove the duplicate argument"))
+        else:
+            text = f"contexts {named[name]} and {context} have the same datacenter name, {name}"
+            problems.append(Problem((), text, f"choose a datacenter name for {context}: {name}-2={context}"))
+    return named, problems
+
+
+def _parse_cluster(text: str, find_context: Callable[[str], str], members: Mapping[str, str]) -> tuple[str, str]:
+    """Return the datacenter's name and the context of a ``CONTEXT`` or ``NAME=CONTEXT`` argument."""
+    if re.search(r"[\ud800-\udfff]", text):  # Python's form of bytes that it can't decode
+        hint = "use UTF-8 in your terminal and scripts: export LC_ALL=C.UTF-8"
+        raise UsageError("a cluster's name is not valid text in the locale's encoding", hint=hint)
+    name, equals, word = text.partition("=")
+    if not equals:
+        name = ""
+        word = text
+    if not word.strip() or (equals and not name):
+        raise UsageError(f'"{text}": expected CONTEXT or NAME=CONTEXT', hint="use an argument such as aks=my-context")
+    context = find_context(word)
+    derived = word if word != context and is_valid(word) else datacenter_name(context)
+    return name or members.get(context) or derived, context
+
+
+def _validate(
+    data: Any, folder: Path, before: Sequence[Problem], known: Sequence[str]
+) -> tuple[MeshFile | None, list[Problem]]:
+    """Return the content, or None and all problems."""
+    form, problems = schema.parse(data)
+    about_chart = consul_chart.problems(data, folder) if isinstance(data, Mapping) else ()
+    problems = [*before, *problems, *about_chart, *_check_document(data, known, complete=not before)]
+    if form:
+        problems += validation.check_clusters(form.federation, form.datacenters)
+        problems += validation.check_backend(form.state) if form.state else ()
+    if problems or form is None:
+        return None, problems
+    federation = _create_federation(form, consul_chart.choose_chart(data, folder))
+    clusters = {name: entry.extract() for name, entry in form.datacenters.items() if entry.cloud}
+    paths = tuple(dict.fromkeys(folder / each for each in form.applications if each != DIGITS))
+    digits = tuple(form.datacenters)[:MIN_CLUSTERS] if DIGITS in form.applications else ()
+    return MeshFile(federation, clusters=clusters, backend=form.state, applications=paths, digits=digits), []
+
+
+def _check_document(data: Any, known: Sequence[str], *, complete: bool) -> Iterator[Problem]:
+    """Yield problems that involve several keys. ``complete`` is False if invalid arguments were left out."""
+    entries = data.get("datacenters") if isinstance(data, Mapping) else None
+    if not isinstance(entries, Mapping):
+        return
+    fewest = 1 if data.get("federation", DEFAULT_FEDERATION) in known else MIN_CLUSTERS
+    if len(entries) < fewest and complete:
+        yield Problem(("datacenters",), f"a federation needs at least two clusters, not {len(entries)}", _CONTEXTS)
+    contexts: dict[Any, str] = {}
+    for name, entry in entries.items():
+        where = ("datacenters", name)
+        if not is_valid(name):
+            yield Problem(where, f'invalid name "{name}": expected {RULE}', f"use the name {datacenter_name(name)}")
+        if isinstance(entry, Mapping):
+            yield from _check_datacenter(entry, where, contexts)
+    yield from _check_failover(data.get("failover"), entries)
+    primary = data.get("primary")
+    if isinstance(primary, str) and primary and primary not in entries and complete:
+        hint = f"use one of the datacenters: {', '.join(entries)}"
+        yield Problem(("primary",), f'there is no datacenter "{primary}"', hint)
+
+
+def _check_failover(failover: Any, datacenters: Mapping[str, Any]) -> Iterator[Problem]:
+    if not isinstance(failover, Mapping):
+        return
+    for service, targets in failover.items():
+        if not isinstance(targets, list):
+            continue
+        for name in targets:
+            if isinstance(name, str) and name not in datacenters:
+                hint = f"use one of the datacenters: {', '.join(datacenters)}"
+                yield Problem(("failover", service), f'there is no datacenter "{name}"', hint)
+
+
+def _check_datacenter(entry: Mapping[str, Any], where: Where, contexts: dict[Any, str]) -> Iterator[Problem]:
+    context = entry.get("context", where[-1] if entry.get("cloud") else None)
+    if "context" not in entry and not entry.get("cloud"):
+        yield Problem((*where, "context"), "missing, expected a kubeconfig context, or the key cloud for a new cluster")
+    if "context" in entry and entry.get("cloud"):
+        hint = "keep context to use an existing cluster, or cloud to create one"
+        yield Problem((*where, "context"), "can't be combined with cloud", hint)
+    if isinstance(context, str):
+        first = contexts.setdefault(context, where[-1])
+        if first != where[-1]:
+            text = f"datacenter {first} already uses context {context}"
+            yield Problem((*where, "context"), text, "use a different cluster for each datacenter")
+    values = entry.get("values")
+    for (part, key), why in _OWNED.items():
+        below = values.get(part) if isinstance(values, Mapping) else None
+        if isinstance(below, Mapping) and key in below:
+            yield Problem((*where, "values", part, key), f"can't set this Helm value: {why}")
+
+
+def _create_federation(form: FederationSchema, chart: ChartDescription) -> Federation:
+    primary = form.primary or next(iter(form.datacenters))
+    return Federation(
+        name=form.federation,
+        datacenters=tuple(_create_datacenter(name, entry, form, primary) for name, entry in form.datacenters.items()),
+        chart=chart.kind,
+        chart_path=chart.path,
+        chart_version=chart.version,
+        chart_repo=form.chartRepo,
+        image_registry=form.imageRegistry,
+        dns=form.dns,
+        service_exports=form.serviceExports if "serviceExports" in form.model_fields_set else None,
+        export_zone=form.exportZone,
+        expose=tuple(entry.create_request() for entry in form.expose),
+        proxy_entries={place: _format_settings(settings) for place, settings in form.proxies.items()},
+        failover={service: () if to == "nearest" else tuple(to) for service, to in form.failover.items()},
+    )
+
+
+def _format_settings(settings: Mapping[str, Any]) -> list[str]:
+    """Return the settings of proxies as ``KEY=VALUE``. YAML reads the word off as false."""
+    return [f"{key}={proxy_settings.OFF if value is False else value}" for key, value in settings.items()]
+
+
+def _create_datacenter(name: str, entry: DatacenterSchema, form: FederationSchema, primary: str) -> Datacenter:
+    """Create a datacenter. Keys that are not set for the datacenter have the federation's values."""
+
+    def get(key: str) -> Any:
+        value = getattr(entry if key in entry.model_fields_set or not hasattr(form, key) else form, key)
+        return tuple(value) if isinstance(value, list) else value
+
+    settings = {field: get(key) for field, key in SETTINGS.items()}
+    settings["gateway_annotations"] = {**form.gatewayAnnotations, **entry.gatewayAnnotations}
+    if get("metrics"):
+        settings["values"] = metrics.enable(entry.values)
+    return Datacenter(name, entry.context or name, primary=name == primary, **settings)
+
+
+def _format_problem(problem: Problem) -> str:
+    option = problem.where[0] if problem.where else ""
+    if option in ("", "datacenters"):
+        return problem.text
+    option = _CAPITAL.sub(lambda capital: f"-{capital[0].lower()}", _REPEATED.get(option, option))
+    return f"--{option}: {problem.text}"

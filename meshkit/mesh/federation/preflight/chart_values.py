@@ -1,0 +1,93 @@
+"""Check the Consul chart and its values before anything changes, and explain the errors of its templates."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from functools import partial
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.consul.names import CONSUL_RELEASE
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import releases
+
+_FAILED = re.compile(r"execution error at \((?P<place>[^)]*)\): (?P<text>.*?)(?:\s*Use --debug flag .*)?\Z", re.DOTALL)
+_SCHEMA = "values don't meet the specifications of the schema"
+_VIOLATION = re.compile(r"^ *- (.+)$", re.MULTILINE)
+_KEY = re.compile(r"\b[a-zA-Z][\w-]*(?:\.[a-zA-Z][\w-]*)+")
+
+
+def find_problems(
+    context: Context, *, render: bool = True, reachable: Collection[str] | None = None
+) -> Iterator[MeshkitError]:
+    """Yield the problems of all datacenters.
+
+    ``render`` is whether to render the chart with helm if there are no other problems. ``reachable`` are the
+    datacenters whose CRDs to check (default: all).
+    """
+    federation = context.federation
+    chosen = [dc for dc in federation.datacenters if reachable is None or dc.name in reachable]
+    found = get_chart(federation).preflight.check_values(context, chosen)
+    yield from found
+    if found or not render:
+        return
+    for name, problem in context.each(lambda dc: _render(context, dc)).items():
+        if problem:
+            problem.scope = name
+            yield problem
+
+
+def _render(context: Context, datacenter: Datacenter) -> MeshkitError | None:
+    """Return the error from downloading or rendering a datacenter's chart, or None."""
+    try:
+        get_chart(context.federation).preflight.check_rendering(
+            context, datacenter, partial(_is_installed, context, datacenter)
+        )
+    except MeshkitError as error:
+        return create_chart_error(datacenter, error)
+    return None
+
+
+def create_chart_error(datacenter: Datacenter, error: MeshkitError, release: str = CONSUL_RELEASE) -> MeshkitError:
+    """Return the message of a chart's schema or ``fail`` as an error. The hint names the user's values behind it."""
+    output = f"{error.text}\n{error.detail}".strip()
+    key, given = ("values", datacenter.values) if release == CONSUL_RELEASE else ("probe", datacenter.probe)
+    prefix = f"datacenters.{datacenter.name}.{key}"
+    if given and _SCHEMA in output and (violations := dict.fromkeys(_VIOLATION.findall(output))):
+        text = f"the chart rejects its values: {'; '.join(violations)}"
+        return MeshkitError(text, hint=f"correct {prefix} in your mesh.yaml", scope=datacenter.name)
+    found = _FAILED.search(output)
+    if found is None:
+        return error
+    text = " ".join(found["text"].split())
+    paths = dict.fromkeys(_KEY.findall(text))
+    named = ", ".join(f"{prefix}.{path}" for path in paths if _is_set(given, path))
+    return MeshkitError(
+        f"the chart rejects its values: {text}",
+        hint=f"correct {named}" if named else f"correct {prefix}. For the rules, see the chart's {found['place']}",
+        scope=datacenter.name,
+    )
+
+
+def _is_installed(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether the release is up to date, or False if that can't be determined."""
+    try:
+        addresses = releases.get_gateway_addresses(context)
+        if not addresses:
+            return False
+        return not releases.find_change(
+            context, datacenter, releases.create_consul_spec(context, datacenter, addresses)
+        )
+    except MeshkitError:
+        return False
+
+
+def _is_set(given: Mapping[str, object], path: str) -> bool:
+    value: object = given
+    for name in path.split("."):
+        if not isinstance(value, Mapping) or name not in value:
+            return False
+        value = value[name]
+    return True

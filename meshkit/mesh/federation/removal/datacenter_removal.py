@@ -1,0 +1,119 @@
+"""Remove datacenters from their clusters, from the other datacenters' WAN members, and from the federation.
+
+Updating the remaining datacenters can fail after the federation no longer contains the removed ones. So the state
+directory lists unfinished removals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.markers import read_marker
+from meshkit.mesh.federation.removal import teardown
+from meshkit.mesh.federation.rotation import catalog, gossip_key, tokens
+from meshkit.mesh.federation.runner import STEPS
+from meshkit.mesh.federation.shared_state import read_secrets
+
+KEPT_CERTIFICATES = (
+    "copies of the removed clusters' certificates stay valid for up to five years and four months. "
+    "To revoke them, run: meshkit rotate ca mesh-ca"
+)
+
+
+@dataclass(frozen=True)
+class RemovalPlan:
+    """The datacenters to remove.
+
+    ``names`` also contains datacenters that an interrupted run removed from the federation.
+    """
+
+    names: tuple[str, ...]
+    datacenters: tuple[Datacenter, ...]
+
+
+def plan_removal(context: Context, names: Sequence[str]) -> RemovalPlan:
+    """Return the plan, or raise UsageError if a datacenter is unknown or is the primary."""
+    federation = context.federation
+    known = {dc.name: dc for dc in federation.datacenters}
+    unique = tuple(dict.fromkeys(names))
+    for name in unique:
+        if name not in known and not context.state.is_leaving(name) and not _is_listed(context, name):
+            raise UsageError(
+                f"federation {federation.name} has no datacenter {name}",
+                hint=f"use one of these datacenters: {', '.join(known)}. If meshkit leave was interrupted on another "
+                f"machine, replace the secrets that the cluster of {name} still has: meshkit rotate gossip-key tokens",
+            )
+        if name == federation.primary.name:
+            raise UsageError(
+                f"can't remove the primary {name}, because it stores the federation's ACL tokens and intentions",
+                hint="remove the whole federation: meshkit destroy",
+            )
+    return RemovalPlan(unique, tuple(known[name] for name in unique if name in known))
+
+
+def _is_listed(context: Context, name: str) -> bool:
+    """Return whether a cluster still lists the datacenter, because another machine has not finished its removal."""
+    markers = context.each(lambda dc: read_marker(context.kube[dc.name], dc.namespace))
+    return any(dc.name == name for marker in markers.values() if marker for dc in marker.layout)
+
+
+def remove_from_federation(
+    context: Context,
+    plan: RemovalPlan,
+    *,
+    unreachable: bool,
+    keep_secrets: bool = False,
+    remove_users: teardown.Removal = lambda *_: None,
+) -> None:
+    """Remove the datacenters, and replace the secrets that their clusters contain unless ``keep_secrets`` is set.
+
+    Don't change their clusters if ``unreachable`` is set. After an error, call this again to finish the removal.
+    """
+    state = context.state
+    if state.identity() is None or state.ca_certificate() is None:
+        raise MeshkitError(
+            "the federation's state directory is missing",
+            hint=f"run the command on the machine with the directory, or copy the directory to {state.path}",
+        )
+    remaining = tuple(dc for dc in context.federation.datacenters if dc not in plan.datacenters)
+    chart = get_chart(context.federation)
+    for dc in remaining:
+        chart.source.download(context, dc)  # before anything is deleted
+    if not unreachable:
+        alternative = f"meshkit leave {' '.join(plan.names)} --unreachable"
+        teardown.remove_datacenters(context, plan.datacenters, lambda _: alternative, remove_users)
+    teardown.remove_wan_members(context, plan.datacenters)
+    smaller = context.limit_to(*remaining)
+    for name in plan.names:
+        state.mark_leaving(name)
+    try:
+        # The step trust also saves the smaller federation.
+        runner.run(smaller, [step for step in STEPS if step.name != "preflight"])
+        for name in plan.names:
+            chart.removal.revoke_logins(context, name)
+        if not keep_secrets:
+            _replace_secrets(smaller)
+    except MeshkitError:
+        flags = f"{' --unreachable' if unreachable else ''}{' --keep-secrets' if keep_secrets else ''}"
+        command = f"meshkit leave {' '.join(plan.names)}{flags}"
+        context.observe(Note(f"the removed clusters still have valid secrets. To finish the removal, run: {command}"))
+        raise
+    for name in plan.names:
+        state.forget_datacenter(name)
+    context.observe(Note(KEPT_CERTIFICATES))
+
+
+def _replace_secrets(context: Context) -> None:
+    """Finish interrupted rotations, whose new values the removed clusters may have. Then replace all values again."""
+    secrets = read_secrets(context)
+    rotations = {gossip_key.TASK: gossip_key.KEY, tokens.TASK: tokens.TOKENS}
+    begun = [name for name, rotation in rotations.items() if rotation.names & {*secrets.upcoming, *secrets.retired}]
+    for names in (begun, tuple(rotations)):
+        runner.run(context, catalog.get_steps(context.federation, names))

@@ -1,0 +1,220 @@
+"""Remove a federation, or some of its datacenters, from the clusters.
+
+The marker is deleted last, so that the next run can finish an interrupted removal. Namespaces remain if meshkit did not
+create them, or if they contain other objects.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
+from meshkit.base.events import Finished, Note, Progress, Started
+from meshkit.base.kubernetes import MANAGED_SELECTOR, kubectl
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import namespaces
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.deploy import helm_releases
+from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, PROBE, SERVER_SELECTOR, SERVER_SETTINGS, SERVERS
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.dns import forwarding, forwarding_state
+from meshkit.mesh.federation.manifests import FEDERATION_CONFIGMAP, LEASE
+from meshkit.mesh.federation.removal import deleted_data, ownership
+from meshkit.probes.control import schedules
+from meshkit.probes.control.agent_names import PROBES_OBJECTS
+
+TASK = "remove"
+GITOPS_HINT = (
+    "remove the releases consul and mesh-probe from Git, or delete their Argo CD Applications with all resources. Then "
+    "run the command again"
+)
+DELETION_TIMEOUT_S = 180.0
+REMOVE_EXPECTED_S = 20.0
+
+Removal = Callable[[Context, Datacenter], None]
+
+
+def exclude_skipped(federation: Federation, skipped: Collection[str], known: Federation) -> tuple[Datacenter, ...]:
+    """Return the datacenters to remove, or raise UsageError if some are unknown or missing.
+
+    ``federation`` may contain only the datacenters that were found, and ``known`` contains all datacenters.
+    """
+    names = [dc.name for dc in known.datacenters]
+    found = [dc.name for dc in federation.datacenters]
+    for name in skipped:
+        if name not in names:
+            raise UsageError(
+                f"federation {federation.name} has no datacenter {name}",
+                hint=f"use one of these datacenters: {', '.join(names)}",
+            )
+    missing = [name for name in names if name not in found and name not in skipped]
+    if missing:
+        raise UsageError(
+            f"federation {federation.name} also has these datacenters: {', '.join(missing)}",
+            hint="add the contexts of their clusters with --context, or skip clusters that no longer exist with --skip",
+        )
+    return tuple(dc for dc in federation.datacenters if dc.name not in skipped)
+
+
+def destroy_federation(
+    context: Context, datacenters: tuple[Datacenter, ...], remove_users: Removal = lambda *_: None
+) -> None:
+    """Remove the federation from these clusters, then delete its state directory."""
+    remove_datacenters(context, datacenters, lambda dc: f"add --skip {dc.name}", remove_users)
+    context.state.remove()
+
+
+def remove_datacenters(
+    context: Context,
+    datacenters: tuple[Datacenter, ...],
+    get_alternative: Callable[[Datacenter], str],
+    remove_users: Removal = lambda *_: None,
+) -> None:
+    """Remove Consul and everything that meshkit created from these clusters, all at the same time.
+
+    The run must have approved ``deleted_data.list_deletions``.
+
+    Change nothing if a cluster does not belong to the federation. Delete all custom resources before uninstalling
+    Consul, because a secondary's controller needs the primary to delete config entries. ``get_alternative`` returns the
+    command or option that leaves a cluster unchanged. ``remove_users`` removes workloads that depend on Consul.
+    """
+
+    def check(context: Context, dc: Datacenter) -> None:
+        ownership.check_ownership(context, dc, get_alternative(dc))
+
+    def run(work: Removal, dc: Datacenter, postponed: type[MeshkitError] = MeshkitError) -> MeshkitError | None:
+        """Run ``work`` and return errors of type ``postponed``, which are raised after the other datacenters finish."""
+        try:
+            work(context, dc)
+        except MeshkitError as error:
+            if isinstance(error, UnreachableError):
+                error.hint = f"check the connection, or skip the cluster if it no longer exists: {get_alternative(dc)}"
+            if isinstance(error, postponed):
+                return error
+            raise
+        return None
+
+    def finish(dc: Datacenter) -> None:
+        error = errors[dc.name] or run(remove_users, dc) or run(_remove_datacenter, dc)
+        if error:
+            raise error
+
+    errors = context.each(lambda dc: run(check, dc, UnreachableError), datacenters)
+    chart = get_chart(context.federation)
+    chart.removal.check_crds(context, datacenters)
+    if chart.has_crds:
+        reachable = [dc for dc in datacenters if not errors[dc.name]]
+        delete = partial(chart.removal.delete_custom_resources, has_primary=has_primary(context, reachable))
+        errors |= context.each(lambda dc: run(delete, dc), reachable)
+    context.each(finish, datacenters)
+
+
+def has_primary(context: Context, reachable: Collection[Datacenter]) -> bool:
+    """Return whether the primary is available. Controllers need the primary to delete config entries."""
+    primary = next((dc for dc in context.federation.datacenters if dc.primary), None)
+    if primary is None or primary in reachable:
+        return primary is not None
+    try:
+        return bool(context.kube[primary.name].version())
+    except MeshkitError:
+        return False
+
+
+def remove_wan_members(context: Context, gone: tuple[Datacenter, ...]) -> None:
+    """Remove the servers of deleted datacenters from the WAN members of the remaining datacenters.
+
+    Consul has no API to delete the federation states of deleted datacenters. Consul deletes these states itself within
+    an hour.
+    """
+    if gone:
+        remaining = tuple(dc for dc in context.federation.datacenters if dc not in gone)
+        names = {dc.name for dc in gone}
+        context.each(lambda dc: _remove_members(context, dc, names), remaining)
+
+
+def find_leftovers(context: Context, datacenter: Datacenter) -> Iterator[str]:
+    """Yield meshkit's objects that are still in a cluster, as kind/name."""
+    for ref in (*deleted_data.list_secrets(context, datacenter), *deleted_data.list_claims(context, datacenter)):
+        yield str(ref)
+    selections = (
+        ("Service", MANAGED_SELECTOR),
+        ("ConfigMap", MANAGED_SELECTOR),
+        ("ConfigMap", PROBES_OBJECTS),
+        ("Pod", SERVER_SELECTOR),
+        ("Pod", GATEWAY_SELECTOR),
+        ("Pod", PROBES_OBJECTS),
+    )
+    for kind, selector in selections:
+        for found in context.kube[datacenter.name].list(kind, datacenter.namespace, selector=selector):
+            yield f"{kind.lower()}/{found['metadata']['name']}"
+
+
+def _remove_datacenter(context: Context, dc: Datacenter) -> None:
+    begin = context.clock.monotonic()
+    context.observe(Started(TASK, dc.name, REMOVE_EXPECTED_S))
+    kube = context.kube[dc.name]
+    if context.federation.gitops:
+        # GitOps would install the releases again.
+        context.wait(TASK, dc.name, lambda: _describe_gitops_workloads(context, dc), hint=GITOPS_HINT)
+    if forwarding_state.is_enabled(context, dc) and (commands := forwarding.disable(context, dc)):
+        context.observe(Note(f"to remove the zone consul from the cluster's DNS server, run:\n{commands}", dc.name))
+    schedules.revoke_rights(context, dc)
+    for release in deleted_data.RELEASES:
+        context.observe(Progress(TASK, f"uninstalling Helm release {release}", dc.name))
+        helm_releases.uninstall(context, dc, release, hooks=False)
+    get_chart(context.federation).removal.delete_remaining(context, dc)
+    for ref in (*deleted_data.list_claims(context, dc), *deleted_data.list_secrets(context, dc)):
+        kube.delete(ref)
+    for kind, selector in (("Service", MANAGED_SELECTOR), ("ConfigMap", PROBES_OBJECTS)):
+        for found in kube.list(kind, dc.namespace, selector=selector):
+            kube.delete(Ref(kind, found["metadata"]["name"], dc.namespace))
+    kube.delete(Ref("ConfigMap", SERVER_SETTINGS, dc.namespace))
+    context.wait(TASK, dc.name, lambda: _describe_leftovers(context, dc), timeout_s=DELETION_TIMEOUT_S)
+    if dc.primary:
+        kube.delete(Ref("Lease", LEASE, dc.namespace))
+    kube.delete(Ref("ConfigMap", FEDERATION_CONFIGMAP, dc.namespace))
+    _remove_namespace(context, dc)
+    context.observe(Finished(TASK, context.clock.monotonic() - begin, dc.name, text="removed"))
+
+
+def _describe_gitops_workloads(context: Context, dc: Datacenter) -> str:
+    workloads = (Ref("StatefulSet", SERVERS), Ref("Deployment", GATEWAY), Ref("Deployment", PROBE))
+    kube = context.kube[dc.name]
+    left = [str(ref) for ref in workloads if kube.get(replace(ref, namespace=dc.namespace))]
+    return f"not deleted by GitOps yet: {', '.join(left)}" if left else ""
+
+
+def _describe_leftovers(context: Context, dc: Datacenter) -> str:
+    left = [name for name in find_leftovers(context, dc) if name != f"configmap/{FEDERATION_CONFIGMAP}"]
+    left += get_chart(context.federation).removal.find_leftovers(context.kube[dc.name], dc)
+    return f"not deleted yet: {', '.join(left)}" if left else ""
+
+
+def _remove_namespace(context: Context, dc: Datacenter) -> None:
+    kube = context.kube[dc.name]
+    if not namespaces.delete_if_unused(context, dc.name, dc.namespace):
+        return
+    context.wait(
+        TASK,
+        dc.name,
+        lambda: f"namespace {dc.namespace} not deleted yet" if kube.get(Ref("Namespace", dc.namespace)) else "",
+        timeout_s=DELETION_TIMEOUT_S,
+        hint="find out what prevents the namespace's deletion: "
+        f"{kubectl(dc.context)} get namespace {dc.namespace} -o yaml",
+    )
+
+
+def _remove_members(context: Context, dc: Datacenter, gone: Collection[str]) -> None:
+    def pending() -> str:
+        consul = context.consul(dc.name)  # the leader may have changed since the last attempt
+        members = [member.name for member in consul.wan_members() if member.datacenter in gone]
+        for name in members:
+            with suppress(MeshkitError):  # retried by the next call
+                consul.force_leave(name)
+        return f"WAN members not removed yet: {', '.join(members)}" if members else ""
+
+    context.wait(TASK, dc.name, pending, timeout_s=DELETION_TIMEOUT_S)

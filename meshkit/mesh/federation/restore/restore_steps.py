@@ -1,0 +1,159 @@
+"""Restore Consul's data in a datacenter, also in a new cluster.
+
+Secondary datacenters delete all tokens and intentions that the primary doesn't have. So the primary's data is restored
+before the replication token exists, which the secondaries need to replicate from the primary. The official chart
+creates this token during its installation, so a new primary has no mesh gateway until its data is restored.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from meshkit.base.config import helm_values
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.steps import Step
+from meshkit.deploy.helm_releases import ReleaseSpec
+from meshkit.mesh.consul.names import GATEWAY, PROBE, SERVER_CERT, SERVERS
+from meshkit.mesh.federation import components, future_certificates, manifests
+from meshkit.mesh.federation.backup.archive import Backup
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.charts.parts import RestoreActions
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import releases, workloads
+from meshkit.mesh.federation.rotation.tokens import delete_tokens
+from meshkit.mesh.federation.runner import STEPS
+from meshkit.mesh.federation.shared_state import read_secrets
+from meshkit.mesh.federation.steps import certificates, datacenters, settings, trust
+from meshkit.mesh.pki.series import Series
+
+TASK = "restore"
+BEFORE = frozenset({"certificates", "preflight", "trust", "gateways"})
+"""The steps of ``federate`` that come before the restore."""
+
+
+def create_steps(federation: Federation, name: str, backup: Backup) -> tuple[Step[Context], ...]:
+    """Return the steps of ``federate``, and steps that install a datacenter's servers and restore their data."""
+    datacenter = next(dc for dc in federation.datacenters if dc.name == name)
+    servers = Change("create", "Consul servers", name)
+    data = Change("replace", "all data in Consul", name)
+    chart = get_chart(federation)
+    actions = RestoreActions(create_release=_create_spec, restart_clients=_restart_clients)
+    checks = []
+    if federation.gitops and _needs_closed_gateway(federation, datacenter):
+        checks.append(Step("gitops", "", _require_closed_gateway, lambda _: None, expected_s=1, is_independent=True))
+    restore = partial(_restore, datacenter, backup, actions)
+    return (
+        *checks,
+        *(step for step in STEPS if step.name in BEFORE),
+        Step(
+            "servers",
+            f"installed Consul in {name}",
+            lambda _: (servers,),
+            partial(_install, datacenter, backup),
+            expected_s=15,
+        ),
+        Step(TASK, f"restored Consul's data in {name}", lambda _: (data,), restore, expected_s=5),
+        *(step for step in STEPS if step.name == datacenters.TASK),
+        *chart.restore.create_steps(federation, datacenter, actions),
+        *(step for step in STEPS if step.name not in {*BEFORE, datacenters.TASK}),
+    )
+
+
+def _needs_closed_gateway(federation: Federation, datacenter: Datacenter) -> bool:
+    """Return whether only a missing mesh gateway keeps the secondaries from replicating an empty datacenter."""
+    return datacenter.primary and get_chart(federation).tokens.replicates_at_once
+
+
+def _require_closed_gateway(context: Context) -> tuple[Change, ...]:
+    """Raise MeshkitError if GitOps would give a new primary a mesh gateway while the primary is empty."""
+    primary = context.federation.primary
+    is_new = not components.has_object(context, primary, "Secret", manifests.STATE_SECRET)
+    if is_new or not components.has_object(context, primary, "StatefulSet", SERVERS):
+        gateway = context.kube[primary.name].get(Ref("Deployment", GATEWAY, primary.namespace))
+        if gateway is None or gateway["spec"]["replicas"]:
+            raise MeshkitError(
+                "can't recover the primary, because GitOps would start its mesh gateway before the data is restored",
+                hint="let GitOps install the primary's chart with meshGateway.replicas: 0, then run the command again. "
+                "Undo this change when the data is restored",
+                scope=primary.name,
+            )
+    return ()
+
+
+def use_certificates(context: Context, backup: Backup) -> None:
+    """Take server certificates from a backup if those of this machine are outdated, and it can't issue new ones."""
+    if context.state.has_ca_key():
+        return
+    now = certificates.read_time(context)
+    for dc in context.federation.datacenters:
+        if context.kube[dc.name].get(Ref("Secret", SERVER_CERT, dc.namespace)) is None:
+            trust.use_future_certificate(context, dc, now, backup.future.get(dc.name, Series()))
+
+
+def _install(datacenter: Datacenter, backup: Backup, context: Context) -> None:
+    now = certificates.read_time(context)
+    context.each(lambda dc: future_certificates.restore(context, dc, backup.future.get(dc.name, Series()), now))
+    wanted = _create_spec(context, datacenter)
+    if not _needs_closed_gateway(context.federation, datacenter):
+        releases.install(context, TASK, datacenter, wanted)
+    elif not components.has_object(context, datacenter, "StatefulSet", SERVERS):
+        closed = replace(wanted, values=helm_values.merge(wanted.values, {"meshGateway": {"replicas": 0}}))
+        releases.install(context, TASK, datacenter, closed)
+    workloads.wait_until_ready(context, TASK, datacenter, components.SERVERS)
+
+
+def _restore(datacenter: Datacenter, backup: Backup, actions: RestoreActions, context: Context) -> None:
+    reason = _create_reason(context)
+    chart = get_chart(context.federation)
+    if datacenter.primary and "bootstrap" in read_secrets(context).retired:
+        # The servers create the management token that they read when they started, and the backup may lack it.
+        workloads.restart(context, TASK, datacenter, components.SERVERS, f"before {reason}")
+    _load_snapshot(context, datacenter, backup)
+    with chart.restore.adapt_data(context, datacenter, backup.created_at, actions):
+        # Servers keep the old CA of the mesh in memory, and would reject requests for certificates for 10 minutes.
+        workloads.restart(context, TASK, datacenter, components.SERVERS, reason)
+    if components.has_object(context, datacenter, "Deployment", PROBE):
+        # These pods register their address when they start, and the backup can contain older addresses.
+        for workload in chart.pods.restarted_after_restore:
+            workloads.restart(context, TASK, datacenter, workload, reason)
+
+
+def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> None:
+    # A secondary receives the management token from the primary, also after the restore if the backup has an older one.
+    context.wait(TASK, datacenter.name, lambda: settings.find_blocker(context, datacenter))
+    with get_chart(context.federation).restore.keep_access(context, datacenter, backup.identity.federation):
+        consul = context.consul(datacenter.name)
+        consul.restore_snapshot(backup.snapshots[datacenter.name])
+        context.wait(TASK, datacenter.name, lambda: settings.find_blocker(context, datacenter))
+    servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    for number in range(servers["spec"]["replicas"] if servers else 0):
+        # Consul rejects servers whose name is registered with another ID. After the restart, they register themselves.
+        consul.deregister_node(f"{SERVERS}-{number}")
+    if datacenter.primary:
+        # The tokens in use can be newer than the backup, which would otherwise make revoked ones valid again.
+        settings.write_acls(context, consul)
+        _revoke_replaced_tokens(context, backup)
+
+
+def _restart_clients(context: Context, datacenter: Datacenter) -> None:
+    workloads.restart_clients(context, TASK, datacenter, _create_reason(context))
+
+
+def _create_reason(context: Context) -> str:
+    return f"restore at {context.clock.now().isoformat()}"
+
+
+def _create_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
+    addresses = releases.get_gateway_addresses(context)
+    if addresses is None:
+        raise MeshkitError("can't install Consul, because a mesh gateway has no address", hint="run the command again")
+    return releases.create_consul_spec(context, datacenter, addresses)
+
+
+def _revoke_replaced_tokens(context: Context, backup: Backup) -> None:
+    replaced = backup.secrets.all_tokens - read_secrets(context).all_tokens
+    delete_tokens(context.consul(context.federation.primary.name), tuple(replaced))

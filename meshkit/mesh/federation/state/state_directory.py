@@ -1,0 +1,328 @@
+"""Store a federation's desired state, CA, keys and tokens in the state directory on this machine.
+
+The clusters store copies of these files, without the CA key and the servers' keys (``shared_state``). meshkit uses a
+newer copy at once but saves it only when it locks the directory, so that commands which change nothing write nothing.
+
+Deleted files are not overwritten, because that has no effect on journaling file systems and flash storage.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+import uuid
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import replace
+from datetime import datetime
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import serialization
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.base.files.inputs import format_size
+from meshkit.base.files.private_folder import MAX_BYTES, PrivateFolder
+from meshkit.base.model.federation import Federation
+from meshkit.base.process import invocation
+from meshkit.mesh.federation.state.secrets import TOKEN_NAMES, FederationSecrets
+from meshkit.mesh.federation.state.state_files import (
+    AUTHORITY,
+    BACKUPS,
+    DAMAGE,
+    ENCRYPTED,
+    FORMAT,
+    IDENTITY,
+    KEY_BEGIN,
+    LEASE,
+    LEAVING,
+    SECRETS,
+    FederationIdentity,
+    dump_without_contexts,
+    get_certificate_file,
+    has_key,
+    is_readable,
+)
+from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki.authority import PASSPHRASE_HINT, RESTORE_HINT, Authority, combine_copies
+from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
+from meshkit.mesh.pki.profiles import CertProfile
+
+__all__ = ["AUTHORITY", "BACKUPS", "DAMAGE", "IDENTITY", "SECRETS", "FederationIdentity", "State", "has_key", "known"]
+
+
+def create_conflict_error() -> MeshkitError:
+    """Return the error for a federation that another run changed after this run read it."""
+    return MeshkitError("another run changed the federation in the meantime", hint="run the command again")
+
+
+def root() -> Path:
+    """Return the API's ``state_dir``, MESHKIT_STATE_DIR, XDG_STATE_HOME/meshkit or ~/.local/state/meshkit."""
+    own = invocation.get().state_dir or os.environ.get("MESHKIT_STATE_DIR")
+    if own:
+        return Path(own)
+    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "meshkit"
+
+
+def known() -> tuple[str, ...]:
+    """Return the names of the federations on this machine, without directories that a failed first run left."""
+    folder = root()
+    try:
+        return tuple(sorted(file.parent.name for file in folder.glob(f"*/{IDENTITY}")))
+    except OSError as error:
+        hint = f"check the path: ls -ld {shlex.quote(str(folder))}"
+        raise MeshkitError(f"can't read {folder}: {error.strerror}", hint=hint) from error
+
+
+class State:
+    """The state directory of one federation. It is created when the first file is saved."""
+
+    def __init__(self, name: str, passphrase: bytes | None = None) -> None:
+        """Open a federation's state directory. ``passphrase`` encrypts the CA key."""
+        self.path = root() / name
+        self._folder = PrivateFolder(self.path)
+        self._name = name
+        self._passphrase = passphrase
+        self._newer: dict[str, bytes] = {}
+        self.is_confirmed = True
+        self._last_identity: tuple[bytes | None, ...] = ()
+
+    def identity(self) -> FederationIdentity | None:
+        """Return the federation's ID and desired state, or None if this machine doesn't have them."""
+        content = self._read(IDENTITY)
+        if not self._last_identity:
+            self._last_identity = (self._folder.read(IDENTITY),)
+        if content is None:
+            return None
+        try:
+            return FederationIdentity.parse(content)
+        except DAMAGE:
+            raise self._create_error(IDENTITY) from None
+
+    def authority(self) -> Authority | None:
+        """Return the CA with its key, or None if there is no CA.
+
+        Raise MeshkitError if the key is not on this machine, the passphrase is wrong or the file is damaged.
+        """
+        if self.ca_certificate() is None:
+            return None
+        return self._load_authority(self._passphrase)
+
+    def has_ca_key(self) -> bool:
+        """Return whether this machine has the CA key. The key may be encrypted."""
+        return has_key(self._read(AUTHORITY) or b"")
+
+    def require_ca_key(self) -> None:
+        """Raise MeshkitError if this machine doesn't have the CA key."""
+        if not self.has_ca_key():
+            raise MeshkitError(
+                "signing a certificate needs the CA key, which is not on this machine",
+                hint="export it with meshkit ca export FILE on a machine that has it, then run: meshkit ca import FILE",
+                code="ca_key_missing",
+            )
+
+    def require_passphrase(self) -> None:
+        """Raise MeshkitError if the CA key is encrypted, but there is no passphrase to encrypt a new key."""
+        if ENCRYPTED in (self._read(AUTHORITY) or b"") and not self._passphrase:
+            raise MeshkitError("the new CA key needs a passphrase", hint=PASSPHRASE_HINT, code="ca_key_locked")
+
+    def ca_certificate(self) -> str | None:
+        """Return the CA certificate as PEM, or None. This needs no passphrase.
+
+        While the CA is being replaced, the text also contains the old certificate, because it is still trusted.
+        """
+        content = self._read(AUTHORITY)
+        if content is None:
+            return None
+        try:
+            found = x509.load_pem_x509_certificates(content)
+        except ValueError:
+            raise self._create_error(AUTHORITY) from None
+        return "".join(each.public_bytes(serialization.Encoding.PEM).decode() for each in found)
+
+    def export_ca(self, passphrase: bytes) -> bytes:
+        """Return the CA certificate and the key as PEM. Encrypt the key with the passphrase."""
+        return self._load_authority(passphrase).dump(passphrase)
+
+    def import_ca(self, content: bytes, passphrase: bytes) -> None:
+        """Save the output of ``export_ca``. Raise MeshkitError if the CA belongs to another federation."""
+        certificates = self.ca_certificate() or ""
+        try:
+            imported = Authority.load(content, passphrase).certificate_pem
+        except MeshkitError as error:
+            if error.hint == RESTORE_HINT:
+                error.hint = "export the CA key again: meshkit ca export FILE"
+            raise
+        if not certificates.startswith(imported):
+            raise MeshkitError(
+                f"the file does not contain the CA key of federation {self._name}",
+                hint="choose the key's federation with --federation NAME. "
+                "If the CA was replaced, export the new key: meshkit ca export FILE",
+            )
+        self._write(AUTHORITY, content + certificates.removeprefix(imported).encode())
+
+    def _load_authority(self, passphrase: bytes | None) -> Authority:
+        self.require_ca_key()
+        content = self._read(AUTHORITY) or b""
+        return Authority.load(content, passphrase if ENCRYPTED in content else None)
+
+    def secrets(self) -> FederationSecrets | None:
+        """Return the gossip key and the tokens, or None."""
+        content = self._read(SECRETS)
+        if content is None:
+            return None
+        try:
+            return FederationSecrets.parse(content)
+        except (MeshkitError, *DAMAGE):
+            raise self._create_error(SECRETS) from None
+
+    def server_certificate(self, datacenter: str) -> tuple[str, PrivateKey] | None:
+        """Return a datacenter's server certificate as PEM and its key, or None if they are missing or damaged."""
+        content = self._read(get_certificate_file(datacenter)) or b""
+        certificate, begin, key = content.decode(errors="replace").partition(KEY_BEGIN)
+        private = PrivateKey(f"{begin}{key}")
+        return (certificate, private) if inspect.is_pair(certificate, private.reveal()) else None
+
+    def save_identity(self, federation: Federation, generation: int | None = None) -> FederationIdentity:
+        """Save the desired state. Create an ID for a new federation, and keep the generation unless one is given."""
+        federation = replace(federation, dns=False, failover={})  # these are options of the run
+        before = self.identity() or FederationIdentity(str(uuid.uuid4()), federation)
+        identity = FederationIdentity(before.id, federation, before.generation if generation is None else generation)
+        if self._read(IDENTITY) is None or identity != before:
+            self._write(IDENTITY, identity.dump())
+        return identity
+
+    def ensure_authority(self, profile: CertProfile, now: datetime) -> None:
+        """Create the CA if the federation has no CA."""
+        if self.ca_certificate() is None:
+            self.save_authority(Authority.create(profile, self._name, now))
+
+    def save_authority(self, authority: Authority, trusted: str = "") -> None:
+        """Save the CA that signs new certificates. ``trusted`` contains certificates of other CAs still in use."""
+        self._write(AUTHORITY, authority.dump(self._passphrase) + trusted.encode())
+
+    def ensure_secrets(self) -> FederationSecrets:
+        """Return the gossip key and the tokens. Create missing keys and tokens."""
+        found = self.secrets()
+        if found and set(TOKEN_NAMES) <= set(found.tokens):
+            return found
+        tokens = {name: Token.create() for name in TOKEN_NAMES} | (found.tokens if found else {})
+        created = replace(found, tokens=tokens) if found else FederationSecrets(GossipKey.create(), tokens)
+        self.save_secrets(created)
+        return created
+
+    def save_secrets(self, secrets: FederationSecrets) -> None:
+        """Save the gossip key and the tokens."""
+        self._write(SECRETS, secrets.dump())
+
+    def save_server_certificate(self, datacenter: str, certificate: str, key: PrivateKey) -> None:
+        """Save a datacenter's server certificate and its key."""
+        self._write(get_certificate_file(datacenter), f"{certificate}{key.reveal()}".encode())
+
+    def mark_leaving(self, datacenter: str) -> None:
+        """Save that the removal of a datacenter has begun."""
+        self._folder.write(f"{LEAVING}{datacenter}", b"")
+
+    def is_leaving(self, datacenter: str) -> bool:
+        """Return whether the removal of a datacenter was interrupted."""
+        return self._folder.read(f"{LEAVING}{datacenter}") is not None
+
+    def forget_datacenter(self, datacenter: str) -> None:
+        """Delete the server certificate of a datacenter that left, and then the mark from ``mark_leaving``."""
+        self._newer.pop(get_certificate_file(datacenter), None)
+        self._folder.delete(get_certificate_file(datacenter))
+        self._folder.delete(f"{LEAVING}{datacenter}")
+
+    def remove(self) -> None:
+        """Delete the directory. The identity is deleted last, so that an interrupted removal can be repeated."""
+        self._check_format()
+        self._newer.clear()
+        PrivateFolder(self.path / BACKUPS).remove(last="")
+        self._folder.remove(last=IDENTITY)
+
+    def shared_files(self, identity: FederationIdentity, *, primary: bool) -> dict[str, bytes]:
+        """Return the files to store in a cluster. Only the primary gets the CA certificate and the secrets."""
+        certificate = self.ca_certificate()
+        secrets = self._read(SECRETS)
+        if certificate is None or secrets is None:
+            hint = "restore the directory from a backup"
+            raise MeshkitError(f"the state directory {self.path} is incomplete", hint=hint)
+        shared = {IDENTITY: dump_without_contexts(identity)}
+        return shared | ({AUTHORITY: certificate.encode(), SECRETS: secrets} if primary else {})
+
+    def export_files(self) -> dict[str, bytes]:
+        """Return all files of the federation, with the CA key if this machine has it."""
+        identity = self.identity()
+        datacenters = identity.federation.datacenters if identity else ()
+        names = (IDENTITY, AUTHORITY, SECRETS, *(get_certificate_file(dc.name) for dc in datacenters))
+        return {name: content for name in names if (content := self._read(name)) is not None}
+
+    def import_files(self, files: Mapping[str, bytes]) -> None:
+        """Save the files from ``export_files``, but keep this machine's CA key. The identity is saved last."""
+        combined = combine_copies(files[AUTHORITY], self._read(AUTHORITY) or b"")
+        files = {**files, AUTHORITY: combined if has_key(combined) else files[AUTHORITY]}
+        for name in sorted(files, key=lambda name: name == IDENTITY):
+            self._write(name, files[name])
+
+    def lease_holder(self) -> str:
+        """Return the name under which the last run held the federation's lease, or an empty string."""
+        return (self._folder.read(LEASE) or b"").decode(errors="replace")
+
+    def save_lease_holder(self, name: str) -> None:
+        """Save the name under which this run holds the federation's lease."""
+        self._folder.write(LEASE, name.encode())
+
+    def use(self, files: Mapping[str, bytes], *, is_confirmed: bool = True) -> None:
+        """Use newer files from the clusters. The files are saved when the directory is locked.
+
+        Files that are not confirmed by the primary are never saved, because a secondary could have changed them.
+        """
+        self._newer |= files
+        self.is_confirmed &= is_confirmed
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Lock the directory against other runs on this machine.
+
+        Raise MeshkitError if another run changed the federation after this run read it.
+        """
+        with self._folder.locked(f"federation {self._name}"):
+            self._check_format()
+            if self._last_identity not in ((), (self._folder.read(IDENTITY),)):
+                raise create_conflict_error()
+            if self.is_confirmed:
+                for name, content in tuple(self._newer.items()):
+                    self._write(name, content)
+            yield
+
+    def _check_format(self) -> None:
+        formats.STATE.check(self._folder.read(FORMAT), f"the state directory {self.path}")
+
+    def _read(self, name: str) -> bytes | None:
+        self._check_format()
+        return self._newer[name] if name in self._newer else self._folder.read(name)
+
+    def _write(self, name: str, content: bytes) -> None:
+        """Save a file. If it replaces a damaged file, keep that one under another name."""
+        self._check_format()
+        if len(content) > MAX_BYTES:  # later runs could not read it
+            text = f"can't write {self.path / name}: the content is larger than {format_size(MAX_BYTES)}"
+            raise MeshkitError(text, hint="remove large Helm values from mesh.yaml")
+        if (old := self._folder.read(name)) and not is_readable(name, old):
+            self._folder.write(f"{name}.damaged-{hashlib.sha256(old).hexdigest()[:8]}", old)
+        if self._folder.read(FORMAT) is None:
+            self._folder.write(FORMAT, f"{formats.STATE.version}\n".encode())
+        self._folder.write(name, content)
+        self._newer.pop(name, None)
+        if name == IDENTITY:
+            self._last_identity = (content,)
+
+    def _create_error(self, name: str) -> MeshkitError:
+        """Return the error for a damaged file. Raise it ``from None``, because parsers' errors quote the file."""
+        return MeshkitError(
+            f"{self.path / name} is damaged",
+            hint="restore the file from a backup of the state directory",
+            code="state_unavailable",
+        )

@@ -1,0 +1,120 @@
+"""Name and parse the files of a state directory. Backups and clusters store the same files."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, fields, replace
+from functools import lru_cache
+from typing import Any, Self
+
+from cryptography import x509
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.files import formats
+from meshkit.base.model.exposure import Exposure, ProxySettings
+from meshkit.base.model.federation import LIGHT_CHART, OFFICIAL_CHART, Datacenter, Federation
+from meshkit.mesh.federation.state.secrets import FederationSecrets
+
+IDENTITY = "federation.json"
+AUTHORITY = "authority.pem"
+SECRETS = "secrets.json"
+LEASE = "lease"
+BACKUPS = "backups"
+LEAVING = "leaving-"
+FORMAT = "format"
+KEY_BEGIN = "-----BEGIN PRIVATE KEY-----"
+ENCRYPTED = b"-----BEGIN ENCRYPTED PRIVATE KEY-----"
+DAMAGE = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+"""Exceptions that damaged files cause."""
+
+
+def has_key(authority: bytes) -> bool:
+    """Return whether the content of the file AUTHORITY contains the CA key, which may be encrypted."""
+    return KEY_BEGIN.encode() in authority or ENCRYPTED in authority
+
+
+@dataclass(frozen=True)
+class FederationIdentity:
+    """A federation's ID and desired state. ``generation`` counts its changes, and is 0 before a cluster has a copy."""
+
+    id: str
+    federation: Federation
+    generation: int = 0
+
+    @classmethod
+    @lru_cache(maxsize=8)  # parsing a large federation takes time, and each cluster has a copy
+    def parse(cls, content: bytes) -> Self:
+        """Parse the JSON from ``dump``. Raise an exception from DAMAGE, or NewerVersionError for unknown keys."""
+        data: dict[str, Any] = json.loads(content)
+        # Files from before there were copies in the clusters have no generation.
+        found = str(uuid.UUID(data.pop("id")))
+        generation = data.pop("generation", 1)
+        entries = data.pop("datacenters")
+        exposed = [(entry, Exposure) for entry in data.get("exposures", ())]
+        proxies = [(entry, ProxySettings) for entry in data.get("proxies", ())]
+        for part, kind in ((data, Federation), *((entry, Datacenter) for entry in entries), *exposed, *proxies):
+            if part.keys() - {field.name for field in fields(kind)}:
+                raise formats.NewerVersionError(
+                    f"a newer version of meshkit changed the federation ({IDENTITY} has an unknown key)",
+                    hint=formats.UPGRADE_HINT,
+                )
+        datacenters = tuple(Datacenter.from_json(entry) for entry in entries)
+        if [dc.primary for dc in datacenters].count(True) != 1:
+            raise ValueError("expected one primary")
+        data["exposures"] = tuple(map(Exposure.from_json, data.get("exposures", ())))
+        data["proxies"] = tuple(ProxySettings(**entry) for entry, _ in proxies)
+        return cls(found, Federation(datacenters=datacenters, **_convert_chart(data)), int(generation))
+
+    def dump(self) -> bytes:
+        """Return the identity as JSON. Omit the keys of unused features, so that older releases can still read it."""
+        data = asdict(self.federation)
+        del data["expose"], data["proxy_entries"], data["exports"]
+        for entry in data["datacenters"]:
+            for key in ("export_namespaces", "export_endpoints"):
+                if not entry[key]:
+                    del entry[key]
+        names = {dc.name for dc in self.federation.datacenters}
+        data["proxies"] = [each.to_json() for each in self.federation.proxies if each.datacenter in names]
+        data["exposures"] = [each.to_json() for each in self.federation.exposures]
+        for key in ("exposures", "proxies", "service_exports", "export_zone"):
+            if not data[key]:
+                del data[key]
+        return json.dumps({"id": self.id, "generation": self.generation, **data}, indent=2).encode()
+
+    def with_contexts(self, contexts: Mapping[str, str]) -> Self:
+        """Return a copy with these kubeconfig contexts by datacenter. Other datacenters get an empty context."""
+        datacenters = tuple(replace(dc, context=contexts.get(dc.name, "")) for dc in self.federation.datacenters)
+        return replace(self, federation=replace(self.federation, datacenters=datacenters))
+
+
+@lru_cache(maxsize=2)
+def dump_without_contexts(identity: FederationIdentity) -> bytes:
+    """Return an identity as JSON for the clusters. Contexts have other names on other machines."""
+    return identity.with_contexts({}).dump()
+
+
+def get_certificate_file(datacenter: str) -> str:
+    """Return the name of the file with a datacenter's server certificate and key."""
+    return f"server-{datacenter}.pem"
+
+
+def _convert_chart(data: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the federation's fields. In files of old versions, ``chart`` can be the path of the official chart."""
+    if data["chart"] in ("", LIGHT_CHART, OFFICIAL_CHART):
+        return dict(data)
+    return {**data, "chart": OFFICIAL_CHART, "chart_path": data["chart"]}
+
+
+def is_readable(name: str, content: bytes) -> bool:
+    """Return whether a file is undamaged. Server certificates always count as such, because they can be reissued."""
+    try:
+        if name == AUTHORITY:
+            x509.load_pem_x509_certificates(content)
+            return content.count(b"-----BEGIN ") == content.count(b"-----END ")
+        if name in (IDENTITY, SECRETS):
+            (FederationIdentity if name == IDENTITY else FederationSecrets).parse(content)
+    except (MeshkitError, *DAMAGE):
+        return False
+    return True

@@ -1,0 +1,185 @@
+"""Install Consul with Helm in all new clusters at the same time, and update existing datacenters one after the other.
+
+The next steps wait for the pods, because Helm would only report "timed out waiting for the condition". Only helm can
+wait for the official chart's hooks, so helm runs in the background until the step ``proxies``.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping, Sequence
+from itertools import chain, permutations
+
+from meshkit.base import kubernetes
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.events import Progress
+from meshkit.base.model.changes import Change
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.deploy.rollout import roll_out
+from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.federation import components
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install import deleted_objects, gateway_replacement, gateway_rollout, releases, workloads
+from meshkit.mesh.federation.steps import settings, verify
+
+TASK = "datacenters"
+
+
+def plan(context: Context) -> tuple[Change, ...]:
+    """Return the releases that are not up to date, and the objects that were deleted from the others."""
+    datacenters = context.federation.datacenters
+    addresses = releases.get_gateway_addresses(context)
+    if addresses is None:
+        if context.federation.gitops:
+            return tuple(Change("await", f"{CONSUL_RELEASE}, by GitOps", dc.name) for dc in datacenters)
+        return tuple(Change("create", f"Helm release {CONSUL_RELEASE}", dc.name) for dc in datacenters)
+    deleted = context.each(lambda dc: deleted_objects.find_changes(context, dc, addresses))
+    return (*_find_outdated(context, addresses), *chain.from_iterable(deleted.values()))
+
+
+def _find_outdated(context: Context, addresses: Mapping[str, str]) -> tuple[Change, ...]:
+    found = context.each(
+        lambda dc: releases.find_change(context, dc, releases.create_consul_spec(context, dc, addresses))
+    )
+    return tuple(change for change in found.values() if change)
+
+
+def act(context: Context) -> None:
+    """Update working datacenters one after the other, then install or upgrade all other datacenters at the same time.
+
+    If the chart asks for it, start the primary first. A secondary requests its CA 2, 6 and 14 s after it has a leader
+    (``retryLoopBackoff`` in Consul's leader_connect.go), and the primary should respond to the second request.
+    """
+    addresses = releases.get_gateway_addresses(context)
+    if addresses is None:
+        hint = "run the command again to wait for a new address: meshkit federate"
+        raise MeshkitError("a mesh gateway has no address anymore", hint=hint)
+    chart = get_chart(context.federation)
+    if chart.tokens.replicates_at_once and not context.federation.gitops:
+        _require_data(context)
+    context.each(lambda dc: deleted_objects.recreate(context, dc, addresses))
+    working = () if context.federation.gitops else _find_working(context)
+    if working:
+        _update_in_turn(context, working, addresses)
+    others = [dc for dc in context.federation.datacenters if dc not in working]
+    has_started = threading.Event()
+    if not any(dc.primary for dc in others):
+        has_started.set()
+
+    def ensure(dc: Datacenter) -> None:
+        try:
+            if not dc.primary and chart.starts_primary_first and not context.federation.gitops:
+                if not _has_volumes(context, dc):
+                    context.empty.add(dc.name)
+                has_started.wait()
+            has_old_servers = chart.has_jobs and components.has_object(context, dc, "StatefulSet", SERVERS)
+            releases.start_install(context, TASK, dc, releases.create_consul_spec(context, dc, addresses))
+        finally:
+            if dc.primary:
+                has_started.set()
+        if has_old_servers:
+            # Wait here, because the next steps would use the old servers before helm restarts them.
+            has_started.wait()
+            chart.installation.wait_for_jobs(workloads.watch_consul(context, context.federation.primary), TASK, dc)
+            workloads.wait_until_ready(context, TASK, dc, components.SERVERS)
+
+    # The primary must be among the first calls, because the others wait for it.
+    context.each(ensure, sorted(others, key=lambda dc: not dc.primary))
+
+
+def _has_volumes(context: Context, datacenter: Datacenter) -> bool:
+    kube = context.kube[datacenter.name]
+    return bool(kube.list("PersistentVolumeClaim", datacenter.namespace, selector=SERVER_SELECTOR))
+
+
+def _require_data(context: Context) -> None:
+    """Refuse to install an empty primary. The chart would create the token for replicating from it."""
+    primary = context.federation.primary
+    consul = None
+    if _has_volumes(context, primary):
+        try:
+            consul = context.consul(primary.name)
+            consul.policies()
+        except UnreachableError:
+            if not _is_recovering(context, primary):
+                return  # this run may repair the servers
+            consul = None
+    secondaries = context.federation.secondaries
+    found = context.each(lambda dc: _can_have_data(context, dc), secondaries)
+    settings.require_data(context, consul, [dc for dc in secondaries if found[dc.name]])
+
+
+def _is_recovering(context: Context, primary: Datacenter) -> bool:
+    """Return whether the primary's release has no mesh gateways, which only an unfinished recovery causes."""
+    helm = context.helm(primary.name)
+    if helm.release(CONSUL_RELEASE, primary.namespace) is None:
+        return False
+    return bool(kubernetes.get_value(helm.values(CONSUL_RELEASE, primary.namespace), "meshGateway.replicas") == 0)
+
+
+def _can_have_data(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether a datacenter has servers, unless its first installation is incomplete and no server is ready."""
+    servers = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    if servers is None:
+        return False
+    return bool(servers.get("status", {}).get("readyReplicas")) or components.has_object(
+        context, datacenter, "Deployment", PROBE
+    )
+
+
+def _find_working(context: Context) -> tuple[Datacenter, ...]:
+    """Return the datacenters whose servers and gateways are ready, and the canary if its installation was complete."""
+
+    def is_working(dc: Datacenter) -> bool:
+        if dc.name == context.canary and components.has_object(context, dc, "Deployment", PROBE):
+            return True
+        return not workloads.find_unready(context, dc, components.SERVERS, components.GATEWAYS)
+
+    found = context.each(is_working)
+    return tuple(dc for dc in context.federation.datacenters if found[dc.name])
+
+
+def _update_in_turn(context: Context, working: Sequence[Datacenter], addresses: Mapping[str, str]) -> None:
+    """Update a group of datacenters, verify the mesh, then continue with the next group.
+
+    If the mesh was already unhealthy, skip the verification, because a repair may need changes in several datacenters.
+    Always verify a canary if the primary works, because an earlier run may have stopped there. Without all mesh probes,
+    which a later step installs, nothing can be verified.
+    """
+    outdated = {change.datacenter for change in _find_outdated(context, addresses)}
+    has_canary = any(dc.name == context.canary for dc in working)
+    chosen = [dc for dc in working if dc.name in {*outdated, context.canary}] if outdated else []
+    if not chosen:
+        return
+    has_probes = all(context.each(lambda dc: components.has_object(context, dc, "Deployment", PROBE), working).values())
+    can_verify = has_probes and any(dc.primary for dc in working)
+    is_verified = can_verify and (has_canary or not verify.find_failed_check(context, working))
+
+    def verify_group(group: Sequence[Datacenter]) -> None:
+        if is_verified:
+            verify_datacenters(context, TASK, group, working)
+
+    roll_out(context, lambda dc: update_consul(context, TASK, dc, addresses), chosen, verify=verify_group)
+
+
+def update_consul(context: Context, task: str, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
+    """Upgrade a datacenter's Consul release if it is not up to date, and wait for its servers and gateways."""
+    wanted = releases.create_consul_spec(context, datacenter, addresses)
+    if releases.find_change(context, datacenter, wanted) and gateway_replacement.can_replace(context, datacenter):
+        releases.require_servers(context, datacenter, wanted)
+        gateway_rollout.pause(context, datacenter)
+    releases.install(context, task, datacenter, wanted)
+    installed = [workload for workload in workloads.get_workloads(context) if workload is not components.PROBES]
+    workloads.wait_until_ready(context, task, datacenter, *installed)
+    context.observe(Progress(task, "", datacenter.name))
+
+
+def verify_datacenters(
+    context: Context, task: str, changed: Sequence[Datacenter], working: Sequence[Datacenter]
+) -> None:
+    """Check all working datacenters, and requests between the changed datacenters and all working datacenters."""
+    context.each(lambda dc: workloads.wait_until_ready(context, task, dc, *workloads.get_workloads(context)), working)
+    pairs = [pair for pair in permutations(working, 2) if any(dc in changed for dc in pair)]
+    verify.verify_pairs(context, pairs, working)

@@ -1,0 +1,133 @@
+"""Plan an upgrade: the current and the new version of each datacenter.
+
+The current version comes from the servers' StatefulSet. After an interrupted run or a manual rollback, it can differ
+from the version in the state directory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from meshkit.base.errors import CombinedError, MeshkitError, UnreachableError
+from meshkit.base.events import Note
+from meshkit.base.model.changes import DatacenterUpgrade, InstalledVersion, UpgradeTarget
+from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.deploy.rollout import get_groups
+from meshkit.mesh.consul import images, upgrades
+from meshkit.mesh.consul.names import CONSUL_RELEASE, SERVERS
+from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.install.upgrade_target import apply_target
+from meshkit.mesh.federation.preflight import admission, chart_values
+from meshkit.mesh.federation.upgrade_commands import format_command, format_gitops_steps
+
+
+def create_plan(context: Context, target: UpgradeTarget, *, partial: bool = False) -> tuple[DatacenterUpgrade, ...]:
+    """Return the upgrade of each datacenter, in the order of the rollout.
+
+    Raise CombinedError if an upgrade is not supported. Unreachable clusters raise an error, or have an unknown version
+    if ``partial`` is set.
+    """
+    if context.state.identity() is None or context.state.ca_certificate() is None:
+        raise MeshkitError(
+            "the federation's state directory is missing",
+            hint=f"run the upgrade on the machine with the directory, or copy the directory to {context.state.path}",
+        )
+    federation = context.federation
+    if federation.gitops:
+        raise MeshkitError(
+            "GitOps installs the releases of this federation, so meshkit can't upgrade them",
+            hint=format_gitops_steps(federation, target),
+        )
+
+    def read(dc: Datacenter) -> InstalledVersion:
+        try:
+            installed = read_running_version(context, dc)
+        except UnreachableError as error:
+            if partial:
+                context.observe(Note(f"the installed version is unknown: {error.text}", dc.name))
+                return InstalledVersion(consul="", chart="", revision=0, error=error.text)
+            if not dc.primary:
+                error.hint = f"remove the datacenter if its cluster was deleted: meshkit leave {dc.name} --unreachable"
+            raise
+        is_variant_of_target = images.has_version(installed.consul, target.consul)
+        return replace(installed, consul=target.consul) if is_variant_of_target else installed
+
+    running = context.each(read)
+    moves = tuple(
+        DatacenterUpgrade(dc, wanted=apply_target(federation, dc, target), before=running[dc.name], target=target)
+        for group in get_groups(context)
+        for dc in group
+    )
+    problems = tuple(MeshkitError(why, scope=m.datacenter.name) for m in moves if (why := _explain_refusal(m)))
+    if problems:
+        raise CombinedError(
+            f"can't upgrade to Consul {target.consul}; no changes were made",
+            problems,
+            hint=f"see the supported upgrades: {upgrades.SOURCE}",
+        )
+    _check_chart(context, moves)
+    if (why := upgrades.explain_untested(target.consul)) and not all(move.is_done for move in moves):
+        context.observe(Note(why))
+    return moves
+
+
+def _check_chart(context: Context, moves: Sequence[DatacenterUpgrade]) -> None:
+    """Raise CombinedError if the new chart is unavailable, rejects the Helm values, or a cluster refuses its pods."""
+    wanted = {move.datacenter.name: move.wanted for move in moves}
+    datacenters = tuple(wanted[dc.name] for dc in context.federation.datacenters)
+    afterwards = replace(context, federation=replace(context.federation, datacenters=datacenters))
+    reachable = [move.wanted for move in moves if not move.before.error]
+    problems = tuple(chart_values.find_problems(afterwards)) or admission.find_problems(afterwards, reachable)
+    if problems:
+        raise CombinedError("can't install the new chart; no changes were made", problems)
+
+
+def keep_release_series(context: Context) -> Context:
+    """Return the context with the installed version for datacenters whose upgrade to another series was rolled back.
+
+    Only ``meshkit upgrade`` may repeat such an upgrade, because it saves a backup first.
+    """
+    federation = context.federation
+
+    def keep(dc: Datacenter) -> Datacenter:
+        if not dc.consul_version or federation.gitops:
+            return dc
+        try:
+            installed = read_running_version(context, dc)
+        except MeshkitError:
+            return dc  # the cluster is new, or preflight reports the problem
+        if upgrades.get_series(installed.consul) in ("", upgrades.get_series(dc.consul_version)):
+            return dc
+        command = format_command(federation, UpgradeTarget(dc.consul_version, dc.chart_version, dc.chart_path))
+        text = f"keeping Consul {installed.consul}. To upgrade to {dc.consul_version}, run: {command}"
+        context.observe(Note(text, dc.name))
+        target = get_chart(federation).upgrades.get_installed_target(federation, dc, installed)
+        return apply_target(federation, dc, target)
+
+    kept = context.each(keep)
+    datacenters = tuple(kept[dc.name] for dc in federation.datacenters)
+    return replace(context, federation=replace(federation, datacenters=datacenters))
+
+
+def read_running_version(context: Context, datacenter: Datacenter) -> InstalledVersion:
+    """Return the version in the servers' StatefulSet, and the chart and revision of the Helm release."""
+    found = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
+    if found is None:
+        raise MeshkitError(
+            "the cluster has no Consul servers", hint="install Consul: meshkit federate", scope=datacenter.name
+        )
+    helm = context.helm(datacenter.name)
+    chart = helm.chart(CONSUL_RELEASE, datacenter.namespace)
+    release = helm.release(CONSUL_RELEASE, datacenter.namespace)
+    installed = images.get_server_version(found["spec"]["template"]["spec"]["containers"])
+    version = installed or (chart.app_version if chart else "")
+    return InstalledVersion(version, chart.version if chart else "", release.revision if release else 0)
+
+
+def _explain_refusal(move: DatacenterUpgrade) -> str:
+    if move.before.error:
+        return ""
+    return upgrades.explain_refusal(move.before.consul, move.target.consul)

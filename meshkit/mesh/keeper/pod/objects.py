@@ -1,0 +1,61 @@
+"""Read the objects in Consul's namespace, and write the ConfigMap with the gateways' addresses."""
+
+from __future__ import annotations
+
+import ipaddress
+import json
+import socket
+from http import HTTPStatus
+
+from meshkit.base.pod import gateways
+from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.kubernetes import ApiClient, Object
+
+OPTIONS = "meshkit.dev/gateway"
+
+
+class ClusterObjects:
+    """The objects in Consul's namespace. All methods can raise ProgramError."""
+
+    def __init__(self, api: ApiClient, namespace: str) -> None:
+        self._api = api
+        self._path = f"/api/v1/namespaces/{namespace}"
+
+    def find(self, resource: str, name: str) -> Object:
+        """Return an object, or an empty one if it doesn't exist."""
+        try:
+            return self._api.request("GET", f"{self._path}/{resource}/{name}")
+        except StatusError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return {}
+
+    def read_data(self, name: str) -> dict[str, str]:
+        """Return the data of a ConfigMap, or nothing if it doesn't exist."""
+        return self.find("configmaps", name).get("data") or {}
+
+    def store(self, key: str, text: str) -> None:
+        """Set a key in the ConfigMap with the addresses. An alert reports if that ConfigMap is missing."""
+        found = self.find("configmaps", gateways.CONFIG_MAP)
+        data = found.get("data") or {}
+        if found and data.get(key, "") != text:
+            changed = found | {"data": data | {key: text}}
+            self._api.request("PUT", f"{self._path}/configmaps/{gateways.CONFIG_MAP}", changed)
+
+
+def get_host(service: Object) -> str:
+    """Return the IP address or host name of a Service's load balancer, or an empty string."""
+    ingress = (service.get("status", {}).get("loadBalancer") or {}).get("ingress") or [{}]
+    return str(ingress[0].get("ip") or ingress[0].get("hostname") or "")
+
+
+def is_wrongly_public(service: Object) -> bool:
+    """Return whether an internal load balancer has a public address, which ``federate`` refuses too."""
+    options = (service["metadata"].get("annotations") or {}).get(OPTIONS) or "{}"
+    try:
+        if not json.loads(options).get("internal"):
+            return False
+        _, _, addresses = socket.gethostbyname_ex(get_host(service))
+    except (OSError, ValueError) as error:
+        raise ProgramError(f"can't check that the load balancer {get_host(service)} is internal: {error}") from error
+    return any(ipaddress.ip_address(address).is_global for address in addresses)

@@ -1,0 +1,19 @@
+"""Declare the keeper's program."""
+
+from meshkit.clusters.programs.program import INSIDE, Program
+
+KEEPER = Program(
+    name="keeper",
+    module="meshkit.mesh.keeper.pod.main",
+    files=(
+        INSIDE,
+        "meshkit/mesh/consul/names.py",
+        "meshkit/mesh/keeper/pod/*.py",
+        "meshkit/mesh/keeper/pod/gateway/*.py",
+    ),
+)
+
+
+def get_archive_name() -> str:
+    """Return the name of the ConfigMap with the keeper's program from this version of meshkit."""
+    return f"mesh-keeper-{KEEPER.digest[:12]}"

@@ -1,0 +1,250 @@
+"""Create the federation's certificate authority (CA) and issue certificates.
+
+Profiles can't change these security settings: ECDSA, a CA that can't sign other CAs, random serial numbers and
+certificates that expire no later than the CA.
+"""
+
+from __future__ import annotations
+
+import base64
+import ipaddress
+import os
+import textwrap
+from datetime import datetime
+from functools import lru_cache
+from typing import Self
+
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
+from cryptography.hazmat.primitives.padding import PKCS7
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+
+from meshkit.base.errors import MeshkitError
+from meshkit.mesh.pki.inspect import UNREADABLE
+from meshkit.mesh.pki.material import PrivateKey
+from meshkit.mesh.pki.profiles import CertProfile, Sans
+
+CURVES: dict[str, type[ec.EllipticCurve]] = {"secp256r1": ec.SECP256R1, "secp384r1": ec.SECP384R1}
+PASSPHRASE_HINT = "set MESHKIT_CA_PASSPHRASE, or pass --ca-passphrase-file"  # noqa: S105 - names a variable
+RESTORE_HINT = "restore authority.pem in the state directory from a backup"
+CERTIFICATE_END = b"-----END CERTIFICATE-----"
+SEQUENCE = b"\x30"
+OCTETS = b"\x04"
+SHORT = 0x80
+PBES2 = bytes.fromhex("06092a864886f70d01050d")
+SCRYPT = bytes.fromhex("06092b06010401da47040b")
+AES_256_CBC = bytes.fromhex("060960864801650304012a")
+"""Tags, the limit of short lengths, and object identifiers for encrypted keys in DER format."""
+
+
+class Authority:
+    """A CA certificate and its private key."""
+
+    def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
+        self._certificate = certificate
+        self._key = key
+
+    @classmethod
+    def create(cls, profile: CertProfile, federation: str, now: datetime) -> Self:
+        """Create a CA from the profile ``ca``. ``now`` is in UTC."""
+        key = ec.generate_private_key(CURVES[profile.curve]())
+        name = _name(profile.common_name.format(federation=federation))
+        identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+        certificate = (
+            _builder(
+                subject=name, issuer=name, key=key.public_key(), begin=now - profile.skew, end=now + profile.validity
+            )
+            # Path length 0 prevents this CA from signing other CAs.
+            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
+            .add_extension(_usage(key_cert_sign=True, crl_sign=True), critical=True)
+            .add_extension(identifier, critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier), critical=False)
+            .sign(key, hashes.SHA256())
+        )
+        return cls(certificate, key)
+
+    @classmethod
+    @lru_cache(maxsize=1)  # decrypting the key is slow, and each server certificate needs the key
+    def load(cls, pem: bytes, passphrase: bytes | None) -> Self:
+        """Load a PEM bundle from ``dump``. Raise MeshkitError if the passphrase is wrong or the bundle is damaged."""
+        try:
+            certificate = x509.load_pem_x509_certificate(pem)
+            # Verify the signature, because most fields are parsed only when they are read.
+            certificate.verify_directly_issued_by(certificate)
+            public = certificate.public_key()
+        except (InvalidSignature, *UNREADABLE) as error:
+            raise MeshkitError("the CA file is damaged", hint=RESTORE_HINT) from error
+        key = _key(pem.partition(CERTIFICATE_END)[2], passphrase or None)
+        if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != public:
+            raise MeshkitError("the CA's key does not match its certificate", hint=RESTORE_HINT)
+        return cls(certificate, key)
+
+    def dump(self, passphrase: bytes | None) -> bytes:
+        """Return certificate and key as a PEM bundle. Encrypt the key if there is a passphrase."""
+        encoding = serialization.Encoding.DER if passphrase else serialization.Encoding.PEM
+        key = self._key.private_bytes(encoding, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+        return self.certificate_pem.encode() + (_encrypt(key, passphrase) if passphrase else key)
+
+    @property
+    def certificate_pem(self) -> str:
+        """Return the CA certificate as PEM."""
+        return self._certificate.public_bytes(serialization.Encoding.PEM).decode()
+
+    @property
+    def fingerprint(self) -> str:
+        """Return the certificate's SHA-256 fingerprint in hexadecimal."""
+        return self._certificate.fingerprint(hashes.SHA256()).hex()
+
+    @property
+    def not_after(self) -> datetime:
+        """Return the time in UTC when the CA expires."""
+        return self._certificate.not_valid_after_utc
+
+    def issue(self, profile: CertProfile, sans: Sans, common_name: str, now: datetime) -> tuple[str, PrivateKey]:
+        """Issue a certificate from the profile ``server``. Return it as PEM with its key. ``now`` is in UTC."""
+        if now < self._certificate.not_valid_before_utc:
+            begin = self._certificate.not_valid_before_utc
+            hint = "check the clocks of the clusters and of this machine"
+            raise MeshkitError(f"the CA is not valid before {begin:%Y-%m-%d}", hint=hint)
+        if now >= self.not_after:
+            hint = "re-create the federation: run meshkit destroy, then meshkit federate"
+            raise MeshkitError(f"the CA expired on {self.not_after:%Y-%m-%d}", hint=hint)
+        key = ec.generate_private_key(CURVES[profile.curve]())
+        names: list[x509.GeneralName] = [x509.DNSName(name) for name in sans.dns]
+        names += [x509.IPAddress(ipaddress.ip_address(address)) for address in sans.ip]
+        issuer_id = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
+        certificate = (
+            # A certificate that expires after its CA would look valid, but clients would reject it.
+            _builder(
+                subject=_name(common_name),
+                issuer=self._certificate.subject,
+                key=key.public_key(),
+                begin=max(now - profile.skew, self._certificate.not_valid_before_utc),
+                end=min(now + profile.validity, self.not_after),
+            )
+            .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+            .add_extension(_usage(digital_signature=True), critical=True)
+            # Servers also use this certificate as clients of other servers.
+            .add_extension(
+                x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]),
+                critical=False,
+            )
+            .add_extension(x509.SubjectAlternativeName(names), critical=False)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(issuer_id), critical=False)
+            .sign(self._key, hashes.SHA256())
+        )
+        pem = key.private_bytes(
+            serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+        )
+        return certificate.public_bytes(serialization.Encoding.PEM).decode(), PrivateKey(pem.decode())
+
+    def __repr__(self) -> str:
+        return f"Authority({self.fingerprint[:16]})"
+
+
+def combine_copies(shared: bytes, own: bytes) -> bytes:
+    """Return the CA certificates from a cluster (``shared``), with the CA key if this machine's copy (``own``) has it.
+
+    The current CA's certificate comes first. After a rotation, the old CA's certificate follows while servers still
+    trust it. If the cluster doesn't have the new CA yet, return this machine's copy.
+    """
+    certificate, _, others = _split(shared)
+    newest, key, trusted = _split(own)
+    if certificate == newest:
+        return certificate + key + others
+    return own if certificate in trusted else shared
+
+
+def _split(pem: bytes) -> tuple[bytes, bytes, bytes]:
+    """Return the first certificate, its key and the other certificates. Each part can be empty."""
+    certificate, end, rest = pem.partition(CERTIFICATE_END + b"\n")
+    key, begin, others = rest.partition(b"-----BEGIN CERTIFICATE-----")
+    return certificate + end, key, begin + others
+
+
+def _key(pem: bytes, passphrase: bytes | None) -> PrivateKeyTypes:
+    try:
+        return serialization.load_pem_private_key(pem, passphrase)
+    except TypeError as error:
+        if passphrase is None:
+            raise MeshkitError("the CA key is encrypted", hint=PASSPHRASE_HINT, code="ca_key_locked") from error
+        hint = "unset MESHKIT_CA_PASSPHRASE, or leave out --ca-passphrase-file"
+        raise MeshkitError("got a passphrase, but the CA key is not encrypted", hint=hint) from error
+    except (ValueError, UnsupportedAlgorithm) as error:
+        # For encrypted keys, a wrong passphrase and damaged data cause the same error.
+        if passphrase is not None and b"BEGIN ENCRYPTED" in pem:
+            raise MeshkitError("wrong passphrase for the CA key", hint=PASSPHRASE_HINT, code="ca_key_locked") from error
+        raise MeshkitError("the CA file is damaged", hint=RESTORE_HINT) from error
+
+
+def _encrypt(key: bytes, passphrase: bytes) -> bytes:
+    """Encrypt a PKCS #8 key in DER format. Return it as PEM, which ``openssl pkey`` can read too.
+
+    The library's own encryption uses 2,048 rounds of PBKDF2, which is too fast for a key that is shared in a cluster.
+    The scrypt parameters are from OWASP's list, with the most memory that OpenSSL accepts by default.
+    """
+    salt = os.urandom(16)
+    vector = os.urandom(16)
+    padder = PKCS7(128).padder()
+    try:
+        secret = Scrypt(salt=salt, length=32, n=2**14, r=8, p=5).derive(passphrase)
+    except UnsupportedAlgorithm as error:
+        text = "can't encrypt the CA key, because this machine's OpenSSL has no scrypt"
+        raise MeshkitError(text, hint="run meshkit on a machine without OpenSSL's FIPS mode") from error
+    encryptor = Cipher(algorithms.AES256(secret), modes.CBC(vector)).encryptor()
+    encrypted = encryptor.update(padder.update(key) + padder.finalize()) + encryptor.finalize()
+    # RFC 7914, section 7: salt, n, r and p
+    costs = _encode(SEQUENCE, _encode(OCTETS, salt), bytes.fromhex("02024000 020108 020105"))
+    derivation = _encode(SEQUENCE, SCRYPT, costs)
+    cipher = _encode(SEQUENCE, AES_256_CBC, _encode(OCTETS, vector))
+    scheme = _encode(SEQUENCE, PBES2, _encode(SEQUENCE, derivation, cipher))
+    content = base64.b64encode(_encode(SEQUENCE, scheme, _encode(OCTETS, encrypted))).decode()
+    text = "\n".join(textwrap.wrap(content, 64))
+    label = "ENCRYPTED PRIVATE KEY"
+    return f"-----BEGIN {label}-----\n{text}\n-----END {label}-----\n".encode()
+
+
+def _encode(tag: bytes, *parts: bytes) -> bytes:
+    """Return a value in DER format."""
+    content = b"".join(parts)
+    size = len(content).to_bytes((len(content).bit_length() + 7) // 8)
+    prefix = b"" if len(content) < SHORT else bytes([SHORT | len(size)])
+    return tag + prefix + size + content
+
+
+def _builder(
+    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, begin: datetime, end: datetime
+) -> x509.CertificateBuilder:
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(issuer)
+        .public_key(key)
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(begin)
+        .not_valid_after(end)
+    )
+
+
+def _name(common: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common)])
+
+
+def _usage(*, digital_signature: bool = False, key_cert_sign: bool = False, crl_sign: bool = False) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=digital_signature,
+        key_cert_sign=key_cert_sign,
+        crl_sign=crl_sign,
+        content_commitment=False,
+        key_encipherment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )

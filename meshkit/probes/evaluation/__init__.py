@@ -1,0 +1,1 @@
+"""Summarize samples, and compare the summaries with expectations."""

@@ -1,0 +1,62 @@
+"""Read and write the agent's ConfigMaps, and read the other objects that it needs."""
+
+from __future__ import annotations
+
+from urllib.parse import quote
+
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.pod.kubernetes import ApiClient, Object, find_server
+from meshkit.probes.pod import config
+from meshkit.probes.pod.request_errors import convert_errors
+
+
+class ConfigMapClient:
+    """Accesses the ConfigMaps of one namespace. Errors are subclasses of MeshkitError."""
+
+    def __init__(self, settings: config.ConfigMapSource) -> None:
+        server = settings.server or find_server()
+        if not server:
+            raise MeshkitError(
+                "can't find the API server: the agent does not run in Kubernetes",
+                hint="run the agent in a pod, or set kubernetes.server",
+            )
+        self._client = ApiClient(server, settings.service_account)
+        self._namespace = f"/api/v1/namespaces/{quote(settings.namespace, safe='')}"
+        self._path = f"{self._namespace}/configmaps"
+
+    def get(self, name: str) -> Object:
+        """Return a ConfigMap."""
+        return self._request("GET", f"{self._path}/{quote(name, safe='')}")
+
+    def find(self, name: str) -> Object:
+        """Return a ConfigMap, or an empty object. The agent may list all ConfigMaps, but get only its own."""
+        items = self._list(f"fieldSelector={quote(f'metadata.name={name}')}")
+        return next((item for item in items if item["metadata"]["name"] == name), {})
+
+    def all(self, selector: str) -> list[Object]:
+        """Return all ConfigMaps that match a label selector."""
+        return self._list(f"labelSelector={quote(selector)}")
+
+    def _list(self, query: str) -> list[Object]:
+        items = self._request("GET", f"{self._path}?{query}").get("items")
+        if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
+            raise UnreachableError("the API server did not return a list of ConfigMaps")
+        return items
+
+    def put(self, item: Object) -> Object:
+        """Create or replace a ConfigMap. Raise ConflictError if the ConfigMap has changed since it was read."""
+        if "resourceVersion" not in item["metadata"]:
+            return self._request("POST", self._path, item)
+        return self._request("PUT", f"{self._path}/{quote(item['metadata']['name'], safe='')}", item)
+
+    def read_secret(self, name: str) -> Object:
+        """Return a Secret. The agent may read only those that the schedule's Role names."""
+        return self.read_path(f"{self._namespace}/secrets/{quote(name, safe='')}")
+
+    def read_path(self, path: str) -> Object:
+        """Return the object or the list at any path of the API."""
+        return self._request("GET", path)
+
+    def _request(self, method: str, path: str, item: Object | None = None) -> Object:
+        with convert_errors():
+            return self._client.request(method, path, item)

@@ -1,0 +1,52 @@
+"""Report which exposures each namespace calls, so that an alert notices proxies that send no metrics."""
+
+from __future__ import annotations
+
+import json
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.pod.prometheus import Labels, MetricFamily
+from meshkit.probes.pod.config_maps import ConfigMapClient
+
+INDEX = "meshkit-proxies"
+"""The ConfigMap in Consul's namespace that lists a cluster's namespaces with proxies."""
+
+IMPORTS_KEY = "imports.json"
+SELECTOR = "meshkit.dev/proxy=true"
+INTERVAL_S = 10.0
+
+
+class ExpectedExposures:
+    """The exposures that ``meshkit expose`` has stored. After an error, the last ones stay."""
+
+    def __init__(self, api: ConfigMapClient, source: str) -> None:
+        self._api = api
+        self._source = source
+        self._labels: list[Labels] = []
+
+    def read(self) -> float:
+        """Read the exposures, and return the seconds until the next call."""
+        found = [each for each in self._api.all(SELECTOR) if each["metadata"]["name"] == INDEX]
+        try:
+            entries = json.loads(found[0]["data"].get(IMPORTS_KEY, "[]")) if found else []
+            self._labels = [
+                (
+                    ("src_cluster", self._source),
+                    ("src_namespace", str(e["namespace"])),
+                    ("exposure", str(e["exposure"])),
+                )
+                for e in entries
+            ]
+        except (ValueError, LookupError, TypeError) as error:
+            raise MeshkitError(f"ConfigMap {INDEX} is damaged") from error
+        return INTERVAL_S
+
+    @property
+    def namespaces(self) -> list[str]:
+        """The namespaces that call exposures."""
+        return sorted({dict(labels)["src_namespace"] for labels in self._labels})
+
+    def create_family(self) -> MetricFamily:
+        """Return the metric."""
+        text = "1 for each exposure that a namespace calls."
+        return MetricFamily("meshkit_exposure_expected", "gauge", text, [(labels, 1) for labels in self._labels])

@@ -1,0 +1,91 @@
+"""Fetch the agent's mesh certificate from Consul's HTTPS API.
+
+The files are replaced atomically. If Consul doesn't respond, the old certificate stays in use. Without a certificate,
+probes that need one fail with ``no_identity``.
+"""
+
+from __future__ import annotations
+
+import os
+from datetime import datetime
+from pathlib import Path
+from time import time
+from typing import Any
+from urllib.parse import quote
+
+from meshkit.base.errors import ForbiddenError, UnreachableError
+from meshkit.base.pod.client import request, trust_ca
+from meshkit.probes.pod import config
+from meshkit.probes.pod.request_errors import convert_errors
+from meshkit.probes.reasons import format_one_line
+from meshkit.probes.transport.identity import CERTIFICATE, KEY, ROOTS
+
+TIMEOUT_S = 10.0
+FORBIDDEN = (401, 403)
+OK = 200
+
+
+def fetch(settings: config.CertificateSource) -> tuple[float, float]:
+    """Fetch and store the certificate and roots. Return the certificate's validity in Unix seconds.
+
+    Errors contain no secrets.
+    """
+    response = _request(settings, f"/v1/agent/connect/ca/leaf/{quote(settings.service, safe='')}")
+    roots = _fetch_roots(settings)
+    try:
+        certificate = str(response["CertPEM"])
+        key = str(response["PrivateKeyPEM"])
+        begin, end = (datetime.fromisoformat(response[name]).timestamp() for name in ("ValidAfter", "ValidBefore"))
+    except (KeyError, TypeError, ValueError) as error:
+        raise UnreachableError("Consul did not return a valid leaf certificate") from error
+    if end <= time():
+        raise UnreachableError("Consul returned an expired certificate")
+    folder = Path(settings.directory)
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        for name, text in ((ROOTS, roots), (KEY, key), (CERTIFICATE, certificate)):
+            _write(folder / name, text)
+    except OSError as error:
+        raise UnreachableError(f"can't write to {folder}: {error.strerror}") from error
+    return begin, end
+
+
+def _fetch_roots(settings: config.CertificateSource) -> str:
+    # Other reads return old roots while a restarted server replays its log.
+    response = _request(settings, "/v1/connect/ca/roots?consistent")
+    try:
+        return "\n".join(str(root["RootCert"]).strip() for root in response["Roots"]) + "\n"
+    except (KeyError, TypeError) as error:
+        raise UnreachableError("Consul did not return the CA roots") from error
+
+
+@convert_errors()
+def _request(settings: config.CertificateSource, path: str) -> dict[str, Any]:
+    headers = {}
+    try:
+        trust = trust_ca(settings.ca, settings.server_name)
+        if settings.token_file:
+            headers["X-Consul-Token"] = Path(settings.token_file).read_text(encoding="utf-8").strip()
+    except (OSError, ValueError) as error:
+        why = error.strerror if isinstance(error, OSError) else "invalid characters"
+        raise UnreachableError(format_one_line(f"can't read Consul's CA or token: {why}")) from error
+    result = request(settings.server.rstrip("/") + path, headers=headers, trust=trust, timeout_s=TIMEOUT_S)
+    if result.status in FORBIDDEN:
+        raise ForbiddenError(
+            f"Consul's ACL token is invalid or lacks the permission service:write for {settings.service}"
+        )
+    if result.status != OK:
+        raise UnreachableError(f"Consul returned HTTP {result.status} for {path}")
+    return result.parse_object("Consul")
+
+
+def _write(path: Path, text: str) -> None:
+    """Replace a file atomically if its text differs. Only its owner can read it."""
+    if path.exists() and path.read_bytes() == text.encode():
+        return
+    partial = path.with_name(f".{path.name}.{os.getpid()}")
+    partial.unlink(missing_ok=True)
+    descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(descriptor, "w", encoding="ascii") as file:
+        file.write(text)
+    partial.replace(path)

@@ -1,0 +1,202 @@
+"""Store results in memory and in ConfigMaps.
+
+Each ConfigMap contains a segment, which is the compressed results of a period. New segments replace the oldest. If the
+API server is unavailable, results are stored later. A ConfigMap with data that can't be read is never overwritten.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from time import monotonic, time
+
+from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError
+from meshkit.base.pod.kubernetes import Object
+from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.pod import config
+from meshkit.probes.pod.chunks import Check, Chunk, Json, create_chunk, create_config_map, get_end, read_results
+from meshkit.probes.pod.config_maps import ConfigMapClient
+
+LABELS = {"app": "mesh-probe", "component": "results"}
+SEGMENT = "meshkit.dev/segment"
+"""Annotation with the number of the segment in a ConfigMap."""
+
+TRIES = 3
+RELOAD_S = 300.0
+"""Seconds after which a store checks whether someone has repaired its unreadable ConfigMaps."""
+
+MAX_SUMMARIES = 200
+"""Maximum number of summaries to compress together. Larger chunks would leave more unused space in segments."""
+
+
+@dataclass(eq=False)
+class Segment:
+    """The chunks of one ConfigMap. Newer segments have higher numbers. ``name`` is empty before the first write."""
+
+    number: int
+    name: str = ""
+    chunks: list[Chunk] = field(default_factory=list)
+
+
+class Store:
+    """Stores summaries with windows of one length, or other lines that ``check`` accepts, in memory and in ConfigMaps.
+
+    Several threads may use a store. ``suffix`` distinguishes the ConfigMaps of several stores. ``dropped`` counts
+    summaries that were too large. ``unreadable`` maps the names of ConfigMaps to the reason why they can't be read.
+    """
+
+    def __init__(
+        self, settings: config.ConfigMapSource, api: ConfigMapClient, suffix: str = "", check: Check = Summary.from_json
+    ) -> None:
+        self._check = check
+        self._settings = settings
+        self._api = api
+        self._name = f"{settings.results}{suffix}"
+        self._labels = LABELS | {"component": f"{LABELS['component']}{suffix}"}
+        self._names = [f"{self._name}-{place}" for place in range(settings.segments)]
+        self._segments: list[Segment] = []
+        self.unreadable: dict[str, str] = {}
+        self._versions: dict[str, str] | None = None
+        self._loaded_at = 0.0
+        self._lock = threading.Lock()
+        self._flushing = threading.Lock()
+        self.dropped = 0
+        self.flushed_at = 0.0
+
+    @property
+    def begin(self) -> float:
+        """Time in Unix seconds from which results are complete, or 0 if none have been deleted yet."""
+        with self._lock:
+            ring = self._get_ring()
+            return ring[0].chunks[0].begin if len(ring) >= self._capacity else 0.0
+
+    @property
+    def _capacity(self) -> int:
+        """Number of segments to keep. Without a writable ConfigMap, one segment stays in memory."""
+        return max(1, sum(name not in self.unreadable for name in self._names))
+
+    def _get_ring(self) -> list[Segment]:
+        """Return the segments that new results may replace, oldest first."""
+        return [segment for segment in self._segments if segment.name not in self.unreadable]
+
+    @property
+    def end(self) -> float:
+        """End of the newest window in Unix seconds."""
+        return max((chunk.end for chunk in self._get_chunks()), default=0.0)
+
+    def _get_chunks(self) -> list[Chunk]:
+        with self._lock:
+            return [chunk for segment in self._segments for chunk in segment.chunks]
+
+    def since(self, when: float) -> Iterator[Json]:
+        """Yield the JSON of stored summaries that end after ``when`` (Unix seconds), oldest first."""
+        for chunk in self._get_chunks():
+            if chunk.end > when:
+                yield from (summary for summary in chunk.summaries if get_end(summary) > when)
+
+    def add(self, summaries: Sequence[Json]) -> None:
+        """Add summaries as JSON objects. Split the summaries if they are too large for one ConfigMap."""
+        chunk = create_chunk(summaries) if 0 < len(summaries) <= MAX_SUMMARIES else None
+        if chunk and len(chunk.data) <= self._settings.segment_bytes:
+            with self._lock:
+                self._add(chunk)
+        elif len(summaries) > 1:
+            middle = len(summaries) // 2
+            self.add(summaries[:middle])
+            self.add(summaries[middle:])
+        else:
+            self.dropped += len(summaries)
+
+    def _add(self, chunk: Chunk) -> None:
+        """Add a chunk to the newest segment. If that segment is full, start a new segment and delete the oldest one."""
+        if not self._segments or not self._has_room(self._segments[-1], chunk):
+            self._segments.append(Segment(self._segments[-1].number + 1 if self._segments else 0))
+        self._segments[-1].chunks.append(chunk)
+        for oldest in self._get_ring()[: -self._capacity]:
+            self._segments.remove(oldest)
+
+    def _has_room(self, segment: Segment, chunk: Chunk) -> bool:
+        is_writable = segment.name in ("", *self._names) and segment.name not in self.unreadable
+        return is_writable and sum(len(each.data) for each in (*segment.chunks, chunk)) <= self._settings.segment_bytes
+
+    def flush(self) -> None:
+        """Store changes in ConfigMaps. Raise MeshkitError if that fails."""
+        with self._flushing:
+            for attempt in range(TRIES):
+                try:
+                    self._flush()
+                except (ConflictError, NotFoundError):
+                    self._versions = None  # another program changed the ConfigMaps, so read them again
+                    if attempt == TRIES - 1:
+                        raise
+                else:
+                    self.flushed_at = time()
+                    return
+
+    def _flush(self) -> None:
+        if self._versions is None or (self.unreadable and monotonic() - self._loaded_at >= RELOAD_S):
+            self._versions = self._load()
+            self._loaded_at = monotonic()
+        with self._lock:
+            segments = [(segment, [*segment.chunks]) for segment in self._segments]
+        for segment, chunks in segments:
+            if not all(chunk.saved for chunk in chunks):
+                segment.name = segment.name or self._find_free_name(segment.number)
+                self._write(self._versions, segment, b"".join(chunk.data for chunk in chunks))
+                for chunk in chunks:
+                    chunk.saved = True
+
+    def _find_free_name(self, number: int) -> str:
+        """Return a ConfigMap that is empty or has a deleted segment. Prefer the number's own place in the ring."""
+        with self._lock:
+            used = {*self.unreadable, *(segment.name for segment in self._segments)}
+        first = number % len(self._names)
+        for name in (*self._names[first:], *self._names[:first]):
+            if name not in used:
+                return name
+        raise MeshkitError(f"can't store results: no ConfigMap {self._name}-N can be overwritten")
+
+    def _load(self) -> dict[str, str]:
+        """Load the results from the ConfigMaps, and return the ConfigMaps' versions.
+
+        Keep results that are not saved yet.
+        """
+        listed = self._api.all(",".join(f"{key}={value}" for key, value in self._labels.items()))
+        # In format 0, the results of CronJobs have the same labels.
+        pattern = re.compile(rf"{re.escape(self._name)}-\d+")
+        items = {item["metadata"]["name"]: item for item in listed if pattern.fullmatch(item["metadata"]["name"])}
+        stored = {name: read_results(item, self._check) for name, item in items.items()}
+        known: set[bytes] = set()
+        segments = []
+        # After an upgrade from format 0, a ConfigMap can contain the beginning of another ConfigMap's segment.
+        for name in sorted(items, key=lambda name: (_get_number(items[name]), -len(stored[name].chunks))):
+            if chunks := [chunk for chunk in stored[name].chunks if chunk.data not in known]:
+                segments.append(Segment(_get_number(items[name]), name, chunks))
+                known.update(chunk.data for chunk in chunks)
+        with self._lock:
+            new = [chunk for segment in self._segments for chunk in segment.chunks if not chunk.saved]
+            self._segments = segments
+            self.unreadable = {name: found.problem for name, found in stored.items() if found.problem}
+            for chunk in new:
+                if chunk.data not in known:
+                    self._add(chunk)
+        return {name: item["metadata"]["resourceVersion"] for name, item in items.items()}
+
+    def _write(self, versions: dict[str, str], segment: Segment, content: bytes) -> None:
+        metadata = {
+            "name": segment.name,
+            "namespace": self._settings.namespace,
+            "labels": self._labels,
+            "annotations": {SEGMENT: str(segment.number)},
+        }
+        version = {"resourceVersion": versions[segment.name]} if segment.name in versions else {}
+        stored = self._api.put(create_config_map(metadata | version, content))
+        versions[segment.name] = stored["metadata"]["resourceVersion"]
+
+
+def _get_number(item: Object) -> int:
+    """Return the segment number from a ConfigMap's annotation, or 0 without a valid annotation."""
+    number = (item["metadata"].get("annotations") or {}).get(SEGMENT, "")
+    return int(number) if number.isdecimal() else 0

@@ -1,0 +1,1 @@
+"""Give mechanisms their loop, sockets, names and credentials."""

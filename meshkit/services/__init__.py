@@ -1,0 +1,1 @@
+"""Connect the users' Services across clusters."""

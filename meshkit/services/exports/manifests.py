@@ -1,0 +1,27 @@
+"""Create and name the objects that ServiceExports need in addition to the proxies."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from meshkit.base.kubernetes import MANAGED
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.backends.kube_paths import KINDS
+
+DNS_SERVER = "meshkit-exports-dns"
+COMPONENT = "meshkit.dev/exports"
+"""The label of the pods of the controller and the DNS server. Its value is their Deployment."""
+
+
+def create_object(kind: str, name: str, namespace: str = SHARED_NAMESPACE, **body: Any) -> Manifest:
+    """Return an object with meshkit's label. Objects of the whole cluster have an empty namespace."""
+    metadata: Manifest = {"name": name, "labels": dict(MANAGED)}
+    if namespace:
+        metadata["namespace"] = namespace
+    return {"apiVersion": KINDS[kind][0], "kind": kind, "metadata": metadata, **body}
+
+
+def get_ref(manifest: Manifest) -> Ref:
+    """Return the reference to an object."""
+    return Ref(manifest["kind"], manifest["metadata"]["name"], manifest["metadata"].get("namespace", ""))

@@ -1,0 +1,140 @@
+"""Give each namespace's proxies an ACL token, and allow their connections with intentions.
+
+A token is derived from the management token. So it needs no storage, is part of each backup, and changes in rotations.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import uuid
+
+from meshkit.base.kubernetes import secret_text
+from meshkit.base.model.changes import Change
+from meshkit.base.model.exposure import Place
+from meshkit.base.redaction.messages import remember
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.steps import Step
+from meshkit.mesh.consul import config_entries
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.consul.names import CA
+from meshkit.mesh.federation import compare_and_set, shared_state
+from meshkit.mesh.federation.config_entries import stores
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.steps.settings import create_accessor
+from meshkit.services.expose import namespaces
+from meshkit.services.expose.planning.configs import PREFIX, get_identity
+from meshkit.services.expose.planning.objects import create_object, is_current, is_own
+from meshkit.services.expose.pod.names import PROXY
+from meshkit.services.expose.proxy_config import find_places
+
+DESCRIPTION = "meshkit: proxies of "
+
+
+def create_secret(context: Context, place: Place) -> Manifest:
+    """Return the Secret with a namespace's token, and with the CAs that its datacenter trusts."""
+    dc = context.get_cluster(place.datacenter)
+    trusted = secret_text(context.kube[dc.name].get(Ref("Secret", CA, dc.namespace)), "tls.crt")
+    data = {"token": _derive_token(context, place), "ca.crt": trusted}
+    return create_object(
+        "Secret",
+        PROXY,
+        place.namespace,
+        data={key: base64.b64encode(value.encode()).decode() for key, value in data.items()},
+    )
+
+
+def write_secret(context: Context, place: Place) -> None:
+    """Write a namespace's Secret only if it differs, because the namespace may refuse all writes."""
+    kube = context.kube[place.datacenter]
+    wanted = create_secret(context, place)
+    if not is_current(wanted, kube.get(Ref("Secret", PROXY, place.namespace))):
+        kube.apply(wanted)
+
+
+def write_tokens(context: Context) -> None:
+    """Create the missing tokens. Each one allows only reading its own certificate and intentions, and registering."""
+    consul = context.consul(context.federation.primary.name)
+    places = find_places(context.federation.all_exposures)
+    stored_rules = consul.policy_rules([get_identity(place) for place in places])
+
+    def write(place: Place) -> None:
+        identity = get_identity(place)
+        token = _derive_token(context, place)
+        description = f"{DESCRIPTION}{place}"
+        rules = f'service "{identity}" {{ policy = "write" }}\nnode "{identity}" {{ policy = "write" }}'
+        if stored_rules.get(identity) != rules:
+            consul.write_policy(identity, rules, description)
+        if not (consul.token(token) or {}).get("Policies"):
+            consul.write_token(
+                token,
+                create_accessor(token),
+                {"Description": description, "Policies": [{"Name": identity}], "Local": False},
+            )
+
+    call_each(write, places, limit=4)
+
+
+def delete_unused_tokens(context: Context) -> None:
+    """Delete the tokens of removed proxies, and those from before a rotation."""
+    consul = context.consul(context.federation.primary.name)
+    places = find_places(context.federation.all_exposures)
+    used = {create_accessor(_derive_token(context, place)) for place in places}
+    for token in consul.tokens():
+        if str(token.get("Description")).startswith(DESCRIPTION) and token["AccessorID"] not in used:
+            consul.delete_token(token["AccessorID"])
+    for name in consul.policies().keys() - map(get_identity, places):
+        if name.startswith(PREFIX):
+            consul.delete_policy(name)
+
+
+def write_intentions(context: Context) -> None:
+    """Add the missing intentions between proxies, and delete the unused ones. Keep a user's ``meshkit deny``."""
+    wanted: dict[str, set[str]] = {}
+    for each in context.federation.all_exposures:
+        for place in each.servers:
+            wanted.setdefault(get_identity(place), set()).update(map(get_identity, each.callers))
+
+    def change(name: str, entry: Manifest | None) -> Manifest | None:
+        found = {source["Name"] for source in (entry or {}).get("Sources") or () if source["Name"].startswith(PREFIX)}
+        for source in sorted(wanted.get(name, set()) - found):
+            entry = config_entries.with_intention(entry, Intention(source, name, "allow"))
+        for source in found - wanted.get(name, set()):
+            entry = entry and config_entries.without_intention(entry, source)
+        return entry
+
+    store = stores.create_store(context)
+    existing = (name for name in store.read(config_entries.INTENTIONS) if name.startswith(PREFIX))
+    compare_and_set.rewrite(store, change, sorted({*wanted, *existing}))
+
+
+def _renew(context: Context) -> None:
+    def write(place: Place) -> None:
+        found = context.kube[place.datacenter].get(Ref("Secret", PROXY, place.namespace))
+        if found and is_own(found):
+            write_secret(context, place)
+
+    write_tokens(context)
+    places = find_places(context.federation.all_exposures)
+    _, errors = namespaces.try_each(context, write, places)
+    namespaces.report(context, errors, required=list(filter(context.federation.is_shared, places)))
+    delete_unused_tokens(context)
+
+
+def _derive_token(context: Context, place: Place) -> str:
+    key = shared_state.read_secrets(context).tokens["bootstrap"].reveal()
+    token = str(uuid.UUID(bytes=hmac.digest(key.encode(), get_identity(place).encode(), "sha256")[:16], version=4))
+    remember(token)
+    return token
+
+
+RENEW = Step(
+    name="exposures",
+    result="updated the Secrets of the exposures' proxies",
+    plan=lambda _: (Change("update", "Secrets of the exposures' proxies"),),
+    act=_renew,
+    expected_s=2,
+    describe_gaps=namespaces.describe_skipped,
+)
+"""A step for rotations. Proxies watch their Secret, so they need no restart."""

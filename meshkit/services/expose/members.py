@@ -1,0 +1,150 @@
+"""Find the members of a headless Service, which are the pods that have their own name in DNS."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from meshkit.base.errors import UsageError
+from meshkit.base.kubernetes import get_name, get_value, is_ready
+from meshkit.base.model.exposure import ExposedPort, Exposure
+from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.pods import find_unready_containers
+from meshkit.services.expose.planning import services
+from meshkit.services.expose.planning.services import is_headless
+
+RUNNING = "status.phase!=Succeeded,status.phase!=Failed"
+
+
+@dataclass(frozen=True)
+class HeadlessService:
+    """A Service with the StatefulSets and the pods that it selects. Pods of StatefulSets needn't exist yet."""
+
+    service: Manifest
+    stateful_sets: Sequence[Manifest] = ()
+    pods: Sequence[Manifest] = ()
+
+    @classmethod
+    def select(
+        cls, service: Manifest, stateful_sets: Iterable[Manifest], pods: Sequence[Manifest] = ()
+    ) -> HeadlessService:
+        """Return a Service with those of the StatefulSets whose pods it selects."""
+        return cls(service, services.select_stateful_sets(service, stateful_sets), pods)
+
+    @property
+    def name(self) -> str:
+        """Return the Service's name."""
+        return get_name(self.service)
+
+    def list_hostnames(self) -> list[str]:
+        """Return the hostnames that the pods have, or will have after the StatefulSets have scaled."""
+        found = {pod["spec"]["hostname"] for pod in self.pods if self._has_name(pod)}
+        for each in self._list_own():
+            found.update(services.list_hostnames(each))
+        return sort(found)
+
+    def update(self, known: Iterable[str]) -> list[str]:
+        """Return the hostnames, and keep known ones whose pods may only be restarting. StatefulSets leave no doubt."""
+        patterns = [rf"{re.escape(get_name(each))}-\d+" for each in self._list_own()]
+        kept = (name for name in known if not any(re.fullmatch(pattern, name) for pattern in patterns))
+        return sort({*kept, *self.list_hostnames()})
+
+    def read_problems(self, known: Iterable[str]) -> dict[str, str]:
+        """Return why each current member isn't ready, or an empty text. Proxies can't tell if all are published."""
+        pods = {pod["spec"]["hostname"]: pod for pod in self.pods if self._has_name(pod)}
+        return {name: _describe_pod(pods[name]) if name in pods else "no pod" for name in self.update(known)}
+
+    def check(self, scope: str) -> None:
+        """Raise UsageError unless each selected pod gets a name of its own."""
+        plain = "or create a Service with a cluster IP for the same pods, and expose that one"
+        if not self.service["spec"].get("selector"):
+            raise UsageError(
+                f"the headless Service {self.name} has no selector", "expose a host with --host", scope=scope
+            )
+        for each in self.stateful_sets:
+            if (other := each["spec"].get("serviceName")) != self.name:
+                text = f"the pods of StatefulSet {get_name(each)} have no hostnames in the headless Service {self.name}"
+                hint = f"set its serviceName to {self.name}"
+                if other:
+                    hint = f"its serviceName is {other}: change it to {self.name}, expose Service {other} instead"
+                raise UsageError(text, f"{hint}, {plain}", scope=scope)
+        if nameless := [get_name(pod) for pod in self.pods if not self._has_name(pod)]:
+            text = f"pod {nameless[0]} has no hostname in the headless Service {self.name}"
+            raise UsageError(text, f"use a StatefulSet with serviceName: {self.name}, {plain}", scope=scope)
+        for name, count in Counter(pod["spec"]["hostname"] for pod in self.pods).most_common(1):
+            if count > 1:
+                text = f"{count} pods of the headless Service {self.name} have the hostname {name}"
+                raise UsageError(text, f"give each pod its own hostname, {plain}", scope=scope)
+
+    def list_ports(self, numbers: Sequence[int], scope: str) -> tuple[ExposedPort, ...]:
+        """Return the pods' ports, which the clients of a headless Service use. ``numbers`` select or add ports."""
+        listed = self.service["spec"].get("ports") or ()
+        tcp = [port for port in listed if port.get("protocol", "TCP") == "TCP"]
+        if not numbers and (len(tcp) < len(listed) or not tcp):
+            why = "a port that isn't TCP, which the mesh can't carry" if listed else "no ports"
+            hint = " ".join(f"--port {port['port']}" for port in tcp) or "--port PORT"
+            raise UsageError(f"Service {self.name} has {why}", f"name the pods' TCP ports: {hint}", scope=scope)
+        used = [port for port in tcp if not numbers or port["port"] in numbers or self._find_target(port) in numbers]
+        names: dict[int, str] = {}
+        for port in used:
+            if not (target := self._find_target(port)):
+                text = f"no pod of Service {self.name} has a port with the name {port['targetPort']}"
+                first = "correct the name" if self.stateful_sets or self.pods else "create the StatefulSet first"
+                raise UsageError(text, f"{first}, or use a number as targetPort", scope=scope)
+            names.setdefault(target, port.get("name") or "")
+        service_ports = {port["port"] for port in used}
+        for number in numbers:
+            if number not in service_ports:
+                names.setdefault(number, "")
+        if len(names) > 1:
+            names = {number: name or f"port-{number}" for number, name in names.items()}
+        return tuple(ExposedPort(names[number], number, "tcp") for number in sorted(names))
+
+    def _list_own(self) -> list[Manifest]:
+        return [each for each in self.stateful_sets if each["spec"].get("serviceName") == self.name]
+
+    def _has_name(self, pod: Manifest) -> bool:
+        return bool(pod["spec"].get("hostname")) and pod["spec"].get("subdomain") == self.name
+
+    def _find_target(self, port: Manifest) -> int:
+        """Return the number of a port in the pods, or 0 if no pod has the port's name."""
+        templates = [each["spec"]["template"] for each in self.stateful_sets]
+        return services.find_target(port, (*templates, *self.pods))
+
+
+def _describe_pod(pod: Manifest) -> str:
+    if is_ready(pod):
+        return ""
+    reason = "; ".join(f"{container}: {why}" for container, why in find_unready_containers(pod))
+    return f"pod not ready ({reason or get_value(pod, 'status.phase')})"
+
+
+def describe_change(exposure: Exposure) -> str:
+    """Return the end of a sentence about a Service that is no longer of its exposure's kind."""
+    return "is no longer headless" if exposure.headless else "has become headless"
+
+
+def read(kube: Kube, namespace: str, name: str) -> HeadlessService | None:
+    """Return a headless Service, or None if it is missing or has a cluster IP. Leave out pods that are ending."""
+    service = kube.get(Ref("Service", name, namespace))
+    if not service or not is_headless(service):
+        return None
+    if not (labels := service["spec"].get("selector")):
+        return HeadlessService(service)
+    selector = ",".join(f"{key}={value}" for key, value in labels.items())
+    pods = kube.list("Pod", namespace, selector=selector, fields=RUNNING)
+    staying = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
+    return HeadlessService.select(service, kube.list("StatefulSet", namespace), staying)
+
+
+def sort(hostnames: Iterable[str]) -> list[str]:
+    """Return hostnames in the order of their numbers, so that db-2 precedes db-10."""
+    return sorted(hostnames, key=lambda name: re.sub(r"\d+", lambda found: found[0].zfill(10), name))
+
+
+def describe(hostnames: Sequence[str]) -> str:
+    """Return a short list of hostnames."""
+    shown = 4
+    return ", ".join(hostnames) if len(hostnames) <= shown else f"{hostnames[0]} and {len(hostnames) - 1} more"

@@ -1,0 +1,141 @@
+"""Read the counters of a namespace's proxies repeatedly, and turn their increases into rates."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from statistics import mean
+from typing import Literal
+
+from meshkit.base.errors import UnreachableError
+from meshkit.base.model.exposure import Place
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.flows import Counts, Flow, merge_flows
+from meshkit.services.expose.pod.counters import COUNTERS
+from meshkit.services.expose.pod.status import AvoidedPod, Outcomes
+from meshkit.services.expose.pod.view import Json
+
+POD_TIMEOUT_S = 6.0
+START_S = 30.0
+"""The age up to which a pod that has just become ready counts as new. An older pod may have served requests before."""
+
+
+@dataclass(frozen=True)
+class Reading:
+    """The counters of one pod. ``clock_s`` is the pod's clock, and ``exports`` are states by ``NAME.PORT``."""
+
+    clock_s: float
+    uptime_s: float
+    flows: tuple[Flow, ...]
+    exports: Mapping[str, str] = field(default_factory=dict)
+    avoided_pods: Mapping[str, Sequence[AvoidedPod]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Sample:
+    """The readings of a namespace by pod, and why other pods could not be read. ``at_s`` is this machine's clock."""
+
+    at_s: float
+    readings: Mapping[str, Reading]
+    problems: Mapping[str, str] = field(default_factory=dict)
+
+
+def read_sample(context: Context, place: Place, side: Literal["flows", "served"] = "flows") -> Sample:
+    """Read all proxies of a namespace, including terminating ones. Raise MeshkitError if none can be read.
+
+    ``side`` selects the requests that the namespace has sent, or those that its applications have served.
+    """
+    pods = proxy_status.list_pods(context, place, ending=True)
+    readings, errors = call_all({pod: partial(_read_pod, context, place, pod, side) for pod in pods}, POD_TIMEOUT_S)
+    if not readings:
+        raise next(iter(errors.values()), UnreachableError("no proxy is ready", scope=str(place)))
+    running = proxy_status.list_pods(context, place) if errors else ()
+    return Sample(context.clock.monotonic(), readings, {pod: errors[pod].text for pod in running if pod in errors})
+
+
+class Meter:
+    """The traffic from one namespace between its samples. ``steps`` limits it to the last intervals."""
+
+    def __init__(self, steps: int | None = None) -> None:
+        self._last: Sample | None = None
+        self._known: dict[str, Reading] = {}
+        self._steps: deque[tuple[float, dict[object, Counts]]] = deque(maxlen=steps)
+
+    def add(self, sample: Sample) -> None:
+        """Count the increases since each pod's previous reading."""
+        if last := self._last:
+            # The pods' clocks don't include the varying delay of the port forwards.
+            both = sample.readings.keys() & last.readings.keys()
+            times = [sample.readings[pod].clock_s - last.readings[pod].clock_s for pod in both]
+            seconds = mean(times) if times and min(times) > 0 else sample.at_s - last.at_s
+            increases: dict[object, Counts] = {}
+            for pod, reading in sample.readings.items():
+                is_new = pod not in last.problems and reading.uptime_s <= seconds + START_S
+                before = self._known.get(pod) or (Reading(0, 0, ()) if is_new else reading)
+                totals = {flow.key: flow.total for flow in before.flows if before.uptime_s <= reading.uptime_s}
+                for flow in reading.flows:
+                    increase = flow.total.subtract(totals.get(flow.key, Counts()))
+                    increases[flow.key] = increases.get(flow.key, Counts()) + increase
+            self._steps.append((seconds, increases))
+        self._known |= sample.readings
+        self._last = sample
+
+    def get_flows(self) -> tuple[Flow, ...]:
+        """Return the flows of the last sample, with their rates."""
+        readings = self._last.readings.values() if self._last else ()
+        flows = merge_flows(flow for reading in readings for flow in reading.flows)
+        seconds = sum(seconds for seconds, _ in self._steps)
+        return tuple(self._add_rates(flow, seconds) for flow in flows) if seconds > 0 else flows
+
+    def list_avoided_pods(self, key: str) -> list[AvoidedPod]:
+        """Return the pods of a served port that the proxies avoided in the last sample."""
+        readings = self._last.readings.values() if self._last else ()
+        return [pod for reading in readings for pod in reading.avoided_pods.get(key, ())]
+
+    def _add_rates(self, flow: Flow, seconds: float) -> Flow:
+        window = sum((found[flow.key] for _, found in self._steps if flow.key in found), Counts())
+        return replace(
+            flow,
+            window=window,
+            requests_per_second=window.requests / seconds,
+            sent_bytes_per_second=window.sent_bytes / seconds,
+            received_bytes_per_second=window.received_bytes / seconds,
+        )
+
+
+def _read_pod(context: Context, place: Place, pod: str, side: str) -> Reading:
+    page = proxy_status.read_page(context, place, pod, "/traffic")
+    try:
+        flows = tuple(_parse_flow(place.datacenter, each) for each in page[side])
+        if side == "flows":  # proxies of commit 011abee6 have no such page
+            flows += tuple(replace(_parse_flow(each["from"], each), is_supplement=True) for each in page.get("cut", ()))
+        exports = {key: str(state) for key, state in page["exports"].items()}
+        avoided = {key: list(map(_parse_avoided_pod, each)) for key, each in page.get("avoided_pods", {}).items()}
+        return Reading(float(page["clock_s"]), float(page["uptime_s"]), flows, exports, avoided)
+    except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
+        raise UnreachableError(f"can't parse the counters of pod {pod}", scope=str(place)) from error
+
+
+def _parse_avoided_pod(entry: Json) -> AvoidedPod:
+    counts = {name: int(number) for name, number in entry["outcomes"].items()}
+    outcomes = Outcomes(requests=counts["requests"], failed=counts["failed"], unanswered=counts["unanswered"])
+    return AvoidedPod(address=str(entry["address"]), outcomes=outcomes)
+
+
+def _parse_flow(source: str, entry: Json) -> Flow:
+    times = Counter({float(time_ms): int(number) for time_ms, number in entry["times_ms"]})
+    return Flow(
+        service=str(entry["service"]),
+        port=int(entry["port"]),
+        source=source,
+        destination=str(entry["to"]),
+        protocol=str(entry["protocol"]),
+        state=str(entry["state"]),
+        is_chosen=bool(entry["weight"]),
+        rtt_s=None if entry["rtt_s"] is None else float(entry["rtt_s"]),
+        total=Counts(**{name: int(({"resets": 0} | entry)[name]) for name in COUNTERS}, times_ms=times),
+    )

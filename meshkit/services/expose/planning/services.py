@@ -1,0 +1,52 @@
+"""Read the protocols, target ports and members of an application's Service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value, is_selected
+
+APP_PROTOCOLS = {"http": "http", "ws": "http", "websocket": "http", "h2c": "http2", "http2": "http2", "grpc": "grpc"}
+"""Protocols by ``appProtocol``, without the prefix ``kubernetes.io/``. All others, such as https, pass as TCP."""
+
+MAX_MEMBERS = 200
+"""The largest number that scripts/bench-expose measures."""
+
+
+def detect_protocol(port: Manifest) -> str:
+    """Return the protocol of a Service's port: from its appProtocol, else its name up to the first dash, else tcp."""
+    declared = port.get("appProtocol") or str(port.get("name") or "").partition("-")[0]
+    return APP_PROTOCOLS.get(str(declared).lower().removeprefix("kubernetes.io/"), "tcp")
+
+
+def is_headless(service: Manifest | None) -> bool:
+    """Return whether a Service exists and has no cluster IP."""
+    return bool(get_value(service, "spec.clusterIP") == "None")
+
+
+def select_stateful_sets(service: Manifest, stateful_sets: Iterable[Manifest]) -> list[Manifest]:
+    """Return the StatefulSets whose pods a Service selects."""
+    selector = {"matchLabels": service["spec"].get("selector")}
+    labels = "spec.template.metadata.labels"
+    return [each for each in stateful_sets if is_selected(selector, get_value(each, labels) or {})]
+
+
+def list_hostnames(stateful_set: Manifest) -> list[str]:
+    """Return the hostnames that a StatefulSet's pods have after it has scaled, but at most one too many."""
+    start = get_value(stateful_set, "spec.ordinals.start") or 0
+    replicas = stateful_set["spec"].get("replicas")
+    count = min(1 if replicas is None else replicas, MAX_MEMBERS + 1)
+    return [f"{get_name(stateful_set)}-{number}" for number in range(start, start + count)]
+
+
+def find_target(port: Manifest, pods: Iterable[Manifest]) -> int:
+    """Return the number of a Service's port in pods or their templates, or 0 if none has the port's name."""
+    target = port.get("targetPort") or port["port"]
+    if isinstance(target, int):
+        return target
+    for pod in pods:
+        for container in get_containers(pod):
+            for declared in container.get("ports") or ():
+                if declared.get("name") == target:
+                    return int(declared["containerPort"])
+    return 0

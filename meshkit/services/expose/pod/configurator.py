@@ -1,0 +1,71 @@
+"""Turn snapshots into Envoy's configuration. Only one thread does that, and it waits for nothing but Envoy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from meshkit.services.expose.pod import envoy, routing
+from meshkit.services.expose.pod.detours import DetourPlanner
+from meshkit.services.expose.pod.envoy_affinity import HASHABLE_STRING
+from meshkit.services.expose.pod.peers import SPARE_POLL_S, USED_POLL_S, PeerReport
+from meshkit.services.expose.pod.state import Applied, SharedState, Snapshot
+from meshkit.services.expose.pod.view import Detour, has_affinity
+
+
+class Configurator:
+    """Decides on routes and detours, and writes Envoy's files. ``start_watcher`` gets each new peer's first report."""
+
+    def __init__(self, state: SharedState, start_watcher: Callable[[str, PeerReport], None]) -> None:
+        self._state = state
+        self._start_watcher = start_watcher
+        self._files = envoy.Files()
+        self._has_unused_chains = False
+        self._planners: dict[str, DetourPlanner] = {}
+
+    def wait(self) -> None:
+        """Wait until a decision is due. Decisions also depend on round trips and on the length of a silence."""
+        has_outage = any(each.get_silence_s() or each.loss for each in self._state.get().peers.values())
+        self._state.wait_for_change(USED_POLL_S if has_outage else SPARE_POLL_S)
+        self._files.wait_until_loaded()
+        self._has_unused_chains = self._files.has_unused_chains()
+
+    def apply(self) -> None:
+        """Apply the current snapshot, unless a source has not been read yet."""
+        snapshot = self._state.get()
+        if not snapshot.view.is_complete:
+            return
+        applied = self._decide(snapshot)
+        if applied != snapshot.applied or self._has_unused_chains:
+            self._write(applied)
+        self._state.set_applied(applied)
+        # A watcher's requests go through Envoy, so they need the files.
+        for identity, report in self._state.get().peers.items():
+            if identity not in snapshot.peers:
+                self._start_watcher(identity, report)
+
+    def _decide(self, snapshot: Snapshot) -> Applied:
+        # The pods of other Services must not cause new files.
+        view = replace(snapshot.view, slices=snapshot.view.list_used_slices(), detours=self._plan_detours(snapshot))
+        if any(map(has_affinity, view.exports)):
+            view = replace(view, can_hash_strings=envoy.has_extension(HASHABLE_STRING))
+        routings = {
+            port["key"]: routing.decide(view, port, snapshot.get_reports(port), snapshot.applied.get_routing(port))
+            for port in view.imports
+        }
+        return Applied(view, routings)
+
+    def _plan_detours(self, snapshot: Snapshot) -> dict[str, Detour]:
+        view = snapshot.view
+        watched = [each for each in view.peers if each in snapshot.peers and not view.is_own(each)]
+        self._planners = {identity: self._planners.get(identity) or DetourPlanner() for identity in watched}
+        return {
+            identity: planner.update(view, identity, snapshot.peers[identity])
+            for identity, planner in self._planners.items()
+        }
+
+    def _write(self, applied: Applied) -> None:
+        try:
+            self._files.update(applied.view, applied.routings)
+        finally:  # Envoy also loads the files that precede a failure
+            self._state.record(versions=self._files.get_versions())

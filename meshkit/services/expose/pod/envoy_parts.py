@@ -1,0 +1,102 @@
+"""Create the parts that several of Envoy's resources share."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from meshkit.services.expose.pod.view import Import, Json, get_member_group
+
+TYPES = "type.googleapis.com/envoy."
+TLS = "transport_sockets.tls.v3"
+BUFFER = {"per_connection_buffer_limit_bytes": 64 << 10}
+"""With Envoy's default of 1 MiB, 300 paused downloads take over 400 MiB."""
+
+UNSENT_LIMIT = {"level": 6, "name": 25, "int_value": 128 << 10}
+RECEIVE_BUFFER = {"level": 1, "name": 8, "int_value": 192 << 10}
+"""Linux's TCP_NOTSENT_LOWAT and SO_RCVBUF. Otherwise, each paused reader takes megabytes of the pod's kernel memory.
+
+The buffer is enough for the short round trips within a cluster. Only the gateways' sockets cross the long link.
+"""
+
+KEEPALIVE_IDLE_S = 60
+KEEPALIVE_INTERVAL_S = 15
+KEEPALIVE_PROBES = 4
+"""With these values for TCP keepalive, the connections of a lost node end after 2 minutes."""
+
+UNLIMITED = 1_000_000
+
+ALPN_STATE = "envoy.network.application_protocols"
+"""The filter state that replaces a cluster's ALPN names."""
+
+ANY_TCP_PORT = "mk"
+"""The ALPN name that follows a port's own name, so that a proxy without that port closes the connection."""
+
+
+def encode(resources: Sequence[Any]) -> str:
+    """Return JSON without spaces. Envoy parses a whole file after each change, which can have megabytes."""
+    return json.dumps(resources, separators=(",", ":"), check_circular=False)
+
+
+def typed(kind: str, /, **fields: Any) -> Json:
+    """Return the settings of an extension."""
+    return {"@type": f"{TYPES}extensions.{kind}", **fields}
+
+
+def create_extension(name: str, kind: str, /, **fields: Any) -> Json:
+    """Return a named extension, such as a filter."""
+    return {"name": name, "typed_config": typed(kind, **fields)}
+
+
+def create_address(host: str, port: int) -> Json:
+    """Return a TCP address."""
+    return {"socket_address": {"address": host, "port_value": port}}
+
+
+def create_header(name: str, value: str) -> Json:
+    """Return a header that replaces other headers with its name."""
+    return {"header": {"key": name, "value": value}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}
+
+
+def create_state(key: str, value: str, **more: Any) -> Json:
+    """Return a value for a filter that sets filter state. ``value`` is a format string."""
+    return {"object_key": key, "format_string": {"text_format_source": {"inline_string": value}}, **more}
+
+
+def create_source(name: str) -> Json:
+    """Return a file in Envoy's working directory as a source. Use few, because each takes an inotify instance."""
+    return {"path_config_source": {"path": f"./{name}.json"}}
+
+
+def create_tls(peers: Sequence[Json], *, is_local: bool = False) -> Json:
+    """Return TLS settings with this proxy's certificate. One of ``peers`` must match the other side's SPIFFE ID.
+
+    ``is_local`` is for a proxy's connections to itself on loopback, which accept an expired certificate.
+    """
+    if not peers:
+        raise ValueError("without names, Envoy would accept every certificate of the mesh")
+    names = [{"san_type": "URI", "matcher": peer} for peer in peers]
+    return {
+        "tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_3"},
+        "tls_certificate_sds_secret_configs": [{"name": "leaf", "sds_config": create_source("leaf")}],
+        "combined_validation_context": {
+            "default_validation_context": {
+                "match_typed_subject_alt_names": names,
+                "allow_expired_certificate": is_local,
+            },
+            "validation_context_sds_secret_config": {"name": "roots", "sds_config": create_source("roots")},
+        },
+    }
+
+
+def get_alpn(*words: str) -> str:
+    """Return the ALPN name for a TCP port and its caller, or for a group. It is a hash, as ALPN isn't encrypted."""
+    return f"{ANY_TCP_PORT}/{hashlib.sha256(' '.join(words).encode()).hexdigest()[:24]}"
+
+
+def list_alpn(port: Import, caller: str) -> list[str]:
+    """Return the ALPN names that a calling proxy offers for a TCP port."""
+    names = [get_alpn(port["key"], caller), ANY_TCP_PORT]
+    return [get_alpn(group), *names] if (group := get_member_group(port)) else names

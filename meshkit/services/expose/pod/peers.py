@@ -1,0 +1,208 @@
+"""Ask other proxies for the states of their exports, and choose the datacenters that get requests."""
+
+from __future__ import annotations
+
+import json
+import math
+import statistics
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException
+from typing import NamedTuple
+
+from meshkit.services.expose.pod.names import (
+    DENIED,
+    DIRECT_HEADER,
+    DRAINED,
+    ERROR_HEADER,
+    FAILURE,
+    LOSS_HEADER,
+    READY,
+    SERVICE_HEADER,
+    STATUS,
+    TUNNEL_PORT,
+    UNKNOWN,
+    UNREACHABLE,
+    UNTESTED,
+    WHOLE,
+)
+
+TIMEOUT = "timeout"
+USED_POLL_S = 0.25
+SPARE_POLL_S = 1.0
+TIMEOUT_S = 1.0
+"""The time that a peer has to respond, in addition to the three round trips of a new connection."""
+
+USUAL_POLLS = 5
+RECONNECT_S = 8.0
+"""The silence after which a peer counts as unreachable on all paths, and the agent stops replacing its connection."""
+
+RETURN_S = 3.0
+"""The time for which a peer must respond after an outage, so that traffic doesn't follow a flapping link."""
+
+OUTAGE_S = 1.5
+LOCAL_OUTAGE_S = 10.0
+"""The defaults for the silence after which open connections end, if another datacenter is ready."""
+
+# How much nearer another datacenter must be before traffic moves there, as a share and in seconds.
+MARGIN = 0.2
+MARGIN_S = 0.005
+
+
+@dataclass(frozen=True)
+class PeerReport:
+    """What the polls of one other proxy have shown so far."""
+
+    states: Mapping[str, str] = field(default_factory=dict)
+    problem: str = UNREACHABLE
+    detail: str = ""
+    polls: int = 0
+    rtt_s: float | None = None
+    """The shortest recent round trip."""
+    usual_rtt_s: float = TIMEOUT_S
+    """The median of the last round trips, which includes the delays of busy proxies."""
+    is_old: bool | None = None
+    """Whether the peer has pods that accept TCP only through tunnels, or None before its first response."""
+    loss: str = ""
+    timeouts: int = 0
+    """The number of timeouts after which a new connection may help."""
+    silent_since: float | None = None
+
+    def needs_decision(self, before: PeerReport) -> bool:
+        """Return whether more has changed than the values that vary with each poll."""
+        return before != replace(
+            self, polls=before.polls, detail=before.detail, rtt_s=before.rtt_s, usual_rtt_s=before.usual_rtt_s
+        )
+
+    def get_state(self, key: str) -> str:
+        """Return the state of an export."""
+        return self.problem or self.states.get(key, UNKNOWN)
+
+    def get_failure(self, key: str) -> str:
+        """Return why the peer can't connect to the application of an export, or an empty string."""
+        return "" if self.problem else self.states.get(FAILURE.format(key), "")
+
+    def is_tested(self, key: str) -> bool:
+        """Return whether the peer knows if the pods of an export accept connections."""
+        return UNTESTED.format(key) not in self.states
+
+    def get_silence_s(self) -> float:
+        """Return for how long requests have timed out. Other failures mean that the network still carries packets."""
+        return 0.0 if self.silent_since is None else time.monotonic() - self.silent_since
+
+
+class PeerWatcher:
+    """Polls one other proxy. Requests take the same path as those of applications."""
+
+    def __init__(self, identity: str) -> None:
+        self._report = PeerReport()
+        self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
+        self._times: deque[float] = deque(maxlen=40)
+        self._usable_at = 0.0
+        self._connection = HTTPConnection("127.0.0.1", TUNNEL_PORT)
+
+    def poll(self) -> PeerReport:
+        """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
+        began = time.monotonic()
+        deadline = began + TIMEOUT_S + 3 * (self._report.rtt_s or TIMEOUT_S / 3)
+        reason = self._request(deadline)
+        if reason and time.monotonic() < deadline:
+            reason = self._request(deadline)
+        report = replace(self._report, polls=self._report.polls + 1)
+        if reason == TIMEOUT:
+            report = self._add_timeout(report, began)
+        elif not reason or reason.startswith("destination"):
+            report = replace(report, silent_since=None)
+        if reason:
+            report = replace(report, problem=DENIED if "rbac_access_denied" in reason else UNREACHABLE, detail=reason)
+            self._usable_at = time.monotonic() + RETURN_S if self._times else 0.0
+        elif time.monotonic() >= self._usable_at:
+            report = replace(report, problem="", detail="")
+        self._report = report
+        return report
+
+    def close(self) -> None:
+        """Close the connection to Envoy."""
+        self._connection.close()
+
+    def _add_timeout(self, report: PeerReport, began: float) -> PeerReport:
+        report = replace(report, silent_since=report.silent_since or began)
+        if self._times and report.get_silence_s() < RECONNECT_S:
+            return replace(report, timeouts=report.timeouts + 1)
+        return replace(report, loss="")
+
+    def _request(self, deadline: float) -> str:
+        began = time.monotonic()
+        try:
+            self._connection.request("GET", "/", headers=self._headers)
+            self._connection.sock.settimeout(max(deadline - began, 0.001))
+            response = self._connection.getresponse()
+            body = response.read()
+            if response.status == HTTPStatus.OK:
+                self._report = replace(self._report, states=dict(json.loads(body)))
+                self._headers["if-none-match"] = response.getheader("etag", "")
+            elif response.status != HTTPStatus.NOT_MODIFIED:
+                return response.getheader(ERROR_HEADER, f"status {response.status}")
+        except (OSError, HTTPException, ValueError, TypeError) as error:
+            self.close()
+            return TIMEOUT if isinstance(error, TimeoutError) else type(error).__name__
+        self._times.append(time.monotonic() - began)
+        self._report = replace(
+            self._report,
+            loss=response.getheader(LOSS_HEADER, ""),
+            is_old=not response.getheader(DIRECT_HEADER),
+            rtt_s=min(self._times),
+            usual_rtt_s=statistics.median(list(self._times)[-USUAL_POLLS:]),
+        )
+        return ""
+
+
+class Destination(NamedTuple):
+    """The state of an import in one datacenter. ``detail`` is why the datacenter's proxy doesn't respond."""
+
+    state: str
+    rtt_s: float | None
+    detail: str = ""
+
+
+def choose(
+    destinations: Mapping[str, Destination], weights: Mapping[str, int], here: str, before: Collection[str]
+) -> dict[str, int]:
+    """Return the weights of the ready datacenters that have one, or else the nearest ready datacenter.
+
+    If none is ready, try one that isn't drained, because its state may be outdated. ``before`` is the last choice.
+    """
+    ready = [name for name, each in destinations.items() if each.state == READY]
+    if weighted := {name: weights[name] for name in ready if weights.get(name)}:
+        return weighted
+
+    def get_distance(name: str) -> tuple[bool, float]:
+        rtt_s = destinations[name].rtt_s or math.inf
+        if name in before:
+            rtt_s = rtt_s * (1 - MARGIN) - MARGIN_S
+        is_preferred = (name == here) if ready else (destinations[name].state == UNREACHABLE)
+        return not is_preferred, rtt_s
+
+    usable = ready or [name for name, each in destinations.items() if each.state != DRAINED]
+    return {min(usable, key=get_distance): 1} if usable else {}
+
+
+def reserve(
+    destinations: Mapping[str, Destination],
+    shares: Mapping[str, int],
+    choose_among: Callable[[Mapping[str, Destination]], dict[str, int]],
+) -> dict[str, int]:
+    """Return weights that give the datacenters of a rollout their shares.
+
+    Ignore the shares if no other one is ready.
+    """
+    ready = {name: each for name, each in destinations.items() if each.state == READY}
+    reserved = {name: share for name, share in shares.items() if share and name in ready}
+    if not shares or not ready.keys() - shares.keys():
+        return reserved or choose_among(destinations)
+    rest = choose_among({name: each for name, each in ready.items() if name not in shares})
+    scale = (WHOLE - sum(reserved.values())) / sum(rest.values())
+    return reserved | {name: math.ceil(weight * scale) for name, weight in rest.items() if scale > 0}

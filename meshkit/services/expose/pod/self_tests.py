@@ -1,0 +1,198 @@
+"""Test the names that callers use, and the connections to applications, also while there is no traffic.
+
+No test sends a request. Servers on TCP ports may log or count connections, so they get one only after Envoy's failed,
+and one before callers move to them from another datacenter.
+"""
+
+from __future__ import annotations
+
+import random
+import socket
+import threading
+import time
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import NamedTuple
+
+from meshkit.services.expose.pod import hosts
+from meshkit.services.expose.pod.names import AGENT_PORT, DRAINED, NOT_ADMITTED, PROXY, READY
+from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod.view import Address, Export, Import, View
+
+PATTERN = r"^cluster\.app\..*\.upstream_cx_connect_fail$"
+
+INTERVAL_S = 10.0
+"""The time between two tests of a port that works, and before its first test. DNS would cache a missing new name."""
+
+TIMEOUT_S = 2.0
+CONCURRENT_TESTS = 16
+URGENT_TESTS = 64
+"""The routine tests in one round, and the further ones whose results may move traffic."""
+
+MAX_ADDRESSES = 3
+
+Test = Callable[[], str]
+"""A function that returns why a port doesn't work, or an empty string."""
+
+
+class Tests:
+    """Repeats tests by port. A failed test is repeated at once, and counts only if it fails again."""
+
+    def __init__(self) -> None:
+        self.failures: Mapping[str, str] = {}
+        self.doubts: Mapping[str, str] = {}
+        """The ports whose last test has failed."""
+        self._due: dict[str, float] = {}
+
+    def run(self, tests: Mapping[str, Test], *, delay_s: float, urgent: Collection[str] = ()) -> Mapping[str, str]:
+        """Run those tests that are due, and return all current failures. New ports wait for ``delay_s``."""
+        now = time.monotonic()
+        self._due = {key: self._due.get(key, now + delay_s) for key in tests}
+        due = sorted((key for key in tests if self._due[key] <= now), key=lambda key: self._due[key])
+        early = sorted((key for key in tests if key in urgent), key=lambda key: self._due[key])
+        results = _run_at_once({key: tests[key] for key in (*early[:URGENT_TESTS], *due[:CONCURRENT_TESTS])})
+        failures = {key: why for key, why in self.failures.items() if key in tests and key not in results}
+        doubts = {key: why for key, why in self.doubts.items() if key in tests and key not in results}
+        for key, why in results.items():
+            self._due[key] = now if why else now + INTERVAL_S
+            if why:
+                doubts[key] = why
+            if why and key in self.doubts:
+                failures[key] = why
+        self.failures = failures
+        self.doubts = doubts
+        return failures
+
+
+class NameTester:
+    """Resolves the name of each import, and connects to the proxies as a caller does."""
+
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
+        self._tests = Tests()
+
+    def __call__(self) -> None:
+        """Run the tests that are due. Skip missing Services, because DNS would cache that for callers too."""
+        snapshot = self._state.get()
+        if not snapshot.has_started:  # until then, the imported Services may have no endpoints
+            return
+        view = snapshot.view
+        ports = [each for each in view.imports if view.has_entrance(each)]
+        tests: dict[str, Test] = {each["key"]: partial(_test_name, each) for each in ports}
+        if ports:
+            tests[PROXY] = partial(_test_proxies, view)
+        found = self._tests.run(tests, delay_s=INTERVAL_S)
+        failures = {each["key"]: why for each in ports if (why := found.get(each["key"]) or found.get(PROXY))}
+        self._state.record(name_failures=failures)
+
+
+class Success(NamedTuple):
+    """The address that has accepted a test connection, and the monotonic time."""
+
+    address: Address
+    at: float
+
+
+class ApplicationTester:
+    """Connects to the pods of HTTP ports, and to all other servers while it is unknown whether they accept."""
+
+    def __init__(self, state: SharedState) -> None:
+        self._state = state
+        self._tests = Tests()
+        self._tested_connections: Mapping[str, int] = {}
+        self._successes: dict[str, Success] = {}
+
+    def __call__(self) -> None:
+        """Run the tests that are due."""
+        snapshot = self._state.get()
+        view = snapshot.view
+        counts = snapshot.failed_connections
+        suspects = {key for key, count in counts.items() if count > self._tested_connections.get(key, 0)}
+        suspects |= self._tests.doubts.keys()
+        suspects |= {each["key"] for each in view.exports if view.awaits_test(each)}
+        self._tested_connections = counts
+        states = {each["key"]: view.get_state(each) for each in view.exports}
+        tests: dict[str, Test] = {}
+        for each in view.exports:
+            is_harmless = each["protocol"] != "tcp" and not each["host"]
+            if states[each["key"]] == READY and (is_harmless or each["key"] in suspects):
+                tests[each["key"]] = partial(self._test, view, each)
+        failures = self._tests.run(tests, delay_s=0, urgent=suspects - self._tests.failures.keys())
+        self._successes = {
+            key: each
+            for key, each in self._successes.items()
+            if states.get(key) in (READY, DRAINED) and key not in failures
+        }
+        self._state.update_view(failures=failures, tested=frozenset({*self._successes, *failures}))
+        self._state.record(connected_at={key: each.at for key, each in self._successes.items()})
+
+    def _test(self, view: View, export: Export) -> str:
+        """Return why no pod accepts a connection. Envoy tries other pods too, so one that accepts is enough."""
+        addresses = [(export["host"], export["port"])] if export["host"] else view.find_endpoints(export)
+        random.shuffle(addresses)
+        if last := self._successes.get(export["key"]):
+            addresses.sort(key=lambda each: each != last.address)
+        deadline = time.monotonic() + MAX_ADDRESSES * TIMEOUT_S
+        why = ""
+        for address in addresses:
+            why = _connect(address, may_greet=export["protocol"] == "tcp")
+            if not why:
+                self._successes[export["key"]] = Success(address, time.monotonic())
+            if not why or time.monotonic() >= deadline:
+                break
+        return why
+
+
+def count_failed_connections(view: View, counters: Mapping[str, int]) -> dict[str, int]:
+    """Return the number of Envoy's failed connections to the application of each export."""
+    keys = (each["key"] for each in view.exports)
+    return {key: counters.get(f"cluster.app.{key}.upstream_cx_connect_fail", 0) for key in keys}
+
+
+def _test_proxies(view: View) -> str:
+    """Test the NetworkPolicy's rule for callers, because a connection through a Service may stay in this pod."""
+    for address, _ in view.find_proxies()[:MAX_ADDRESSES]:
+        if why := _connect((address, AGENT_PORT), may_greet=False):
+            return f"{NOT_ADMITTED}{why}"
+    return ""
+
+
+def _test_name(port: Import) -> str:
+    """Return why a name doesn't work. A connection to a TCP port would reach the application, so leave that out."""
+    try:
+        address = socket.gethostbyname(port["hostname"])
+    except OSError as error:
+        return f"can't resolve the name ({error.strerror})"
+    return "" if port["protocol"] == "tcp" else _connect((address, port["port"]), may_greet=False)
+
+
+def _connect(address: Address, *, may_greet: bool) -> str:
+    try:
+        connection = socket.create_connection(address, TIMEOUT_S)
+    except OSError as error:
+        return error.strerror or str(error)
+    if may_greet:  # the result must not wait for a greeting that may never come
+        threading.Thread(target=_leave, args=(connection,), name="self-test", daemon=True).start()
+    else:
+        connection.close()
+    return ""
+
+
+def _leave(connection: socket.socket) -> None:
+    with connection, suppress(OSError, EOFError):
+        hosts.answer_greeting(connection, hosts.PATIENT_S)
+
+
+def _run_at_once(tests: Mapping[str, Test]) -> dict[str, str]:
+    results: dict[str, str] = {}
+
+    def run(key: str) -> None:
+        results[key] = tests[key]()
+
+    threads = [threading.Thread(target=run, args=(key,), name="self-test", daemon=True) for key in tests]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    return results

@@ -1,0 +1,242 @@
+"""Install, update and remove the proxies of a federation's exposures."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from functools import partial
+
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.changes import Change
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.pods import PodError, get_unready_reason
+from meshkit.clusters.protected_objects import is_own_secret
+from meshkit.clusters.steps import Step
+from meshkit.deploy import routed_services
+from meshkit.mesh.federation.context import Context
+from meshkit.probes.pod.expected_exposures import INDEX
+from meshkit.services.expose import (
+    admission,
+    credentials,
+    member_records,
+    namespaces,
+    proxy_config,
+    proxy_index,
+    proxy_status,
+    proxy_updates,
+    registration,
+    traffic_rules,
+)
+from meshkit.services.expose.planning.configs import get_identity
+from meshkit.services.expose.pod import task_errors
+from meshkit.services.expose.pod.names import PROXY, RULES
+from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.expose.proxy_objects import OWN_KINDS, SELECTOR
+
+TASK = "exposures"
+
+
+def is_needed(context: Context) -> bool:
+    """Return whether the federation has exposures, or proxies that an interrupted run has left."""
+    if context.federation.all_exposures:
+        return True
+    return any(context.try_each(partial(proxy_index.read, context))[0].values())
+
+
+def plan(context: Context, required: Collection[Place] = ()) -> tuple[Change, ...]:
+    """Return the changes of Kubernetes objects, and warn of the namespaces that can't get them.
+
+    Raise UsageError if a change would overwrite an object of the user in a ``required`` namespace.
+    """
+    check_shared_namespace(context.federation)
+
+    def find_changes(place: Place) -> list[Change]:
+        dc = context.get_cluster(place.datacenter)
+        for text in proxy_config.list_policy_warnings(context.federation, dc, place):
+            context.observe(Note(f"warning: {text}", dc.name))
+        found = proxy_updates.compare(context, dc, place)
+        return [Change(action, f"{ref} in namespace {ref.namespace}", place.datacenter) for action, ref, _ in found]
+
+    changes = [
+        Change("delete", f"proxies in namespace {each.namespace}", each.datacenter) for each in list_unused(context)
+    ]
+    # In a dry run, an earlier step has only planned the shared namespace.
+    absent = namespaces.find_absent(context, find_places(context.federation.exposures))
+    namespaces.warn_of_absent(context, absent)
+    places = [place for place in find_places(context.federation.all_exposures) if place not in absent]
+    found, errors = namespaces.try_each(context, find_changes, places)
+    namespaces.report(context, errors, required)
+    changes += [change for each in found.values() for change in each]
+    return (*changes, Change("verify", "tokens, intentions and pods of the proxies"))
+
+
+def act(context: Context, required: Collection[Place] | None = None) -> None:
+    """Bring all proxies to the desired state, and wait until the ``required`` ones use it.
+
+    By default, wait for all proxies, but require only the shared ones. ``context.skipped`` gets the other errors.
+    """
+    places = find_places(context.federation.all_exposures)
+    shared = list(filter(context.federation.is_shared, places))
+    awaited = places if required is None else required
+    required = shared if required is None else required
+    context.each(lambda dc: proxy_index.add(context, dc, places))
+    credentials.write_tokens(context)
+    absent = namespaces.find_absent(context, places)
+    namespaces.warn_of_absent(context, {place: absent[place] for place in shared if place in absent})
+    present = [place for place in places if place not in absent]
+    addresses, errors = namespaces.try_each(context, partial(proxy_updates.install, context), present)
+    call_each(lambda place: registration.register(context.consul(place.datacenter), place, addresses[place]), addresses)
+    copies = traffic_rules.read(context)
+    rules = traffic_rules.store(context, copies, copies.newest.limit_to(context.federation))
+    errors = traffic_rules.pass_on(context, copies, rules) | errors
+    credentials.write_intentions(context)
+    credentials.delete_unused_tokens(context)
+    for found in context.each(partial(_remove_unused, context)).values():
+        errors |= found
+    namespaces.report(context, errors, required)
+    updated = [place for place in addresses if place in awaited and place not in errors]
+    _, errors = namespaces.try_each(context, partial(_wait, context), updated)
+    namespaces.report(context, errors, required)
+
+
+STEP = Step(
+    name=TASK,
+    result="the proxies of exposed Services are up to date",
+    plan=plan,
+    act=act,
+    expected_s=12,
+    describe_gaps=namespaces.describe_skipped,
+)
+
+
+def find_required(context: Context, exposed: Sequence[Exposure], named: Collection[Place] = ()) -> list[Place]:
+    """Return the namespaces that a change of these exposures must reach.
+
+    Skip a caller whose proxies are already unready, unless the command names it, or no other caller remains.
+    """
+
+    def check(place: Place) -> None:
+        found = context.kube[place.datacenter].get(Ref("Deployment", PROXY, place.namespace))
+        if found and (reason := get_unready_reason(found, "proxy pod")):
+            raise MeshkitError(reason, hint="find the cause: meshkit check")
+
+    places = namespaces.list_present(context, find_places(exposed))
+    servers = {place for each in exposed for place in each.servers}
+    _, errors = namespaces.try_each(context, check, sorted({*places} - servers - {*named}))
+    if not any(place in places and place not in errors for each in exposed for place in each.callers):
+        errors = {}
+    for place in places:
+        context.skipped.pop(place, None)  # an earlier release of the same command may have skipped it
+    namespaces.report(context, errors)
+    return [place for place in places if place not in errors]
+
+
+def list_unused(context: Context) -> list[Place]:
+    """Return the namespaces that may still have proxies, but no longer need them."""
+    return [place for found in context.each(partial(_find_unused, context)).values() for place in found]
+
+
+def check_shared_namespace(federation: Federation) -> None:
+    """Raise UsageError if an exposure needs proxies of its own in the namespace of the shared proxies."""
+    for each in federation.exposures:
+        for place in filter(federation.is_shared, find_places([each])):
+            text = f"the exposure {each.full_name} uses {place}, which ServiceExports need for themselves"
+            raise UsageError(text, "use another namespace for the exposure")
+
+
+def remove_all(context: Context, dc: Datacenter) -> None:
+    """Remove all proxies and imported Services from a cluster, without Consul."""
+    errors = _uninstall_each(context, proxy_index.read(context, dc))
+    namespaces.raise_all([*errors.values()])
+    for name in (RULES, INDEX):
+        if context.kube[dc.name].get(ref := Ref("ConfigMap", name, dc.namespace)):
+            context.kube[dc.name].delete(ref)
+
+
+def _wait(context: Context, place: Place) -> None:
+    dc = context.get_cluster(place.datacenter)
+
+    def pending() -> str:
+        found = context.kube[dc.name].get(Ref("Deployment", PROXY, place.namespace))
+        if found is None and (absence := namespaces.read_absence(context, place)):
+            namespaces.warn_of_absent(context, {place: absence})
+            return ""
+        if reason := get_unready_reason(found, "proxy pod"):
+            return f"{reason} in namespace {place.namespace}"
+        config = proxy_config.read_config(context, place)
+        is_shared = context.federation.is_shared(place)
+        if is_shared and config.get("settings") != proxy_config.describe_controller(context.federation, dc).digest:
+            return f"the controller in namespace {place.namespace} has not applied its settings yet"
+        pages = proxy_status.read_pods(context, place)
+        if old := [pod for pod, page in pages.items() if page["config"] != config["digest"] or page["unapplied"]]:
+            return f"pod {old[0]} has not applied its configuration yet"
+        for pod, page in pages.items():  # the cache makes a pod ready without Consul
+            error = page["errors"].get("consul")
+            if error and task_errors.classify("consul", error) != task_errors.CANNOT_SIGN:
+                return f"pod {pod} can't read from Consul: {error}"
+        has_old_pods = any(page.get("has_old_pods") for page in pages.values())
+        return "old proxy pods still finish their connections" if has_old_pods else ""
+
+    there = context.limit_to(replace(dc, namespace=place.namespace))
+    hint = f"read the proxies' logs: {kubectl(dc.context, place.namespace)} logs -l {SELECTOR} --all-containers"
+    try:
+        there.wait(TASK, str(place), pending, hint=hint, pods={dc.name: SELECTOR})
+    except PodError as error:
+        if admission.REFUSAL.search(error.text):
+            error.hint = admission.create_hint(context, place)
+        raise
+
+
+def _find_unused(context: Context, dc: Datacenter) -> list[Place]:
+    """Return the namespaces to clear. Shared proxies stay listed until ``federate`` has removed their controller."""
+    unused = {*proxy_index.read(context, dc)} - {*find_places(context.federation.all_exposures)}
+    shared = Place(dc.name, SHARED_NAMESPACE)
+    if shared in unused and context.kube[dc.name].get(Ref("ServiceAccount", CONTROLLER, SHARED_NAMESPACE)):
+        unused.remove(shared)
+    return sorted(unused)
+
+
+def _remove_unused(context: Context, dc: Datacenter) -> namespaces.Errors:
+    """Return the errors of the namespaces that keep their proxies. These stay listed for a later run."""
+    unused = _find_unused(context, dc)
+    errors = _uninstall_each(context, unused)
+    removed = {*unused} - errors.keys()
+    for place in sorted(removed):
+        context.consul(dc.name).deregister_node(get_identity(place))  # running proxies would register again
+    if removed:
+        proxy_index.write(context, dc, set(proxy_index.read(context, dc)) - removed)
+    return errors
+
+
+def _uninstall_each(context: Context, places: Collection[Place]) -> namespaces.Errors:
+    """Leave a namespace that is being deleted to Kubernetes, because its pods may never end."""
+    return namespaces.try_each(context, partial(uninstall, context), namespaces.list_present(context, places))[1]
+
+
+def uninstall(context: Context, place: Place) -> None:
+    """Delete a namespace's proxies. Keep their NetworkPolicy until they have ended."""
+    kube = context.kube[place.datacenter]
+
+    def delete(kind: str) -> None:
+        for each in kube.list_metadata(kind, place.namespace, selector=SELECTOR):
+            if kind != "Secret" or is_own_secret(each):  # a user's copy has the same labels
+                kube.delete(Ref(kind, each["name"], place.namespace))
+
+    routed_services.restore(kube, place.namespace)
+    dc = context.get_cluster(place.datacenter)
+    for ref in member_records.find_refs(dc, place.namespace, proxy_updates.read_services(kube, place)):
+        kube.delete(ref)
+    for kind in OWN_KINDS:
+        delete(kind)
+    context.wait(
+        TASK,
+        place.datacenter,
+        lambda: "proxies not ended yet" if proxy_status.list_pods(context, place, ending=True) else "",
+    )
+    delete("NetworkPolicy")

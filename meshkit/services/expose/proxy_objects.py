@@ -1,0 +1,230 @@
+"""Create the Kubernetes objects of a namespace's proxies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict
+from functools import partial
+from typing import Any
+
+import meshkit
+from meshkit.base.config import proxy_settings
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.exposure import PROXY_LABELS, Place, ProxySettings
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.programs import specs
+from meshkit.clusters.programs.images import DEFAULT_IMAGE
+from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.mesh.consul import images
+from meshkit.mesh.federation import datacenter_values
+from meshkit.services.expose import proxy_account, proxy_config
+from meshkit.services.expose.planning.objects import create_document, create_import, create_object, create_policy
+from meshkit.services.expose.planning.sites import CONTROLLER_SETTINGS
+from meshkit.services.expose.pod import envoy
+from meshkit.services.expose.pod.names import (
+    AGENT_PORT,
+    ALIVE_PORT,
+    MEMORY_VARIABLE,
+    MESH_PORT,
+    NEW_PORT_NAME,
+    PROGRAM_MAP,
+    PROXY,
+    SHARED_VARIABLE,
+)
+
+POD_LABELS = PROXY_LABELS
+SELECTOR = "meshkit.dev/proxy=true"
+CONTROL_CONTAINER = "control"
+GRACE_S = 120
+SETTINGS = "meshkit.dev/settings"
+"""The Deployment's annotation with the user's settings. It reveals a removed setting, which leaves no other trace."""
+
+VERSION = "meshkit.dev/version"
+"""The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
+
+EVICTION_POLICY = "unhealthyPodEvictionPolicy"
+"""Without this field of the budget, two unready proxies would block the drains of their nodes."""
+
+EVICTION_POLICY_SINCE = (1, 27)
+
+LIVENESS = {
+    "httpGet": {"path": "/", "port": ALIVE_PORT},
+    "periodSeconds": 10,
+    "timeoutSeconds": 5,
+    "failureThreshold": 12,
+    "terminationGracePeriodSeconds": 1,  # the hook preStop waits for the end of the whole pod
+}
+"""Restarts an Envoy that has been silent, or has refused all calls at its memory limit, for 2 minutes."""
+
+OWN_KINDS = (
+    "Service",
+    "Deployment",
+    "PodDisruptionBudget",
+    "ConfigMap",
+    "Secret",
+    "RoleBinding",
+    "Role",
+    "ServiceAccount",
+)
+
+GREETING_FILES = tuple(
+    f"meshkit/base/protocols/{name}.py" for name in ("blocking", "catalog", "mysql", "redis", "smtp", "ssh", "steps")
+)
+"""The files with which a test connection answers a server's greeting."""
+
+PROGRAM = Program(
+    name="program",
+    module="meshkit.services.expose.pod.main",
+    files=(INSIDE, "meshkit/services/expose/pod/*.py", *GREETING_FILES),
+)
+OLD_ENTRY = """\
+import os, sys
+os.execvp(sys.executable, [sys.executable, os.path.join(os.path.dirname(__file__), "program.zip"), *sys.argv[1:]])
+"""
+"""Starts the program in pods of 0.1.0 that restart during an upgrade. They run the ConfigMap's ``__main__.py``."""
+
+
+def create_objects(federation: Federation, dc: Datacenter, place: Place) -> Iterator[Manifest]:
+    """Yield all objects except the Secrets and the traffic rules. The NetworkPolicy precedes the pods."""
+    create = partial(create_object, name=PROXY, namespace=place.namespace)
+    called = [each for each in federation.exposures if place in each.callers]
+    if federation.is_shared(place):  # the controller writes the policy and the configuration
+        document = create_controller_settings(federation, dc)
+    else:
+        document = create_document(PROXY, place.namespace, proxy_config.create_config(federation, dc, place))
+        yield create_policy(proxy_config.describe_site(federation, dc, place), called)
+    yield create("ServiceAccount")
+    yield create("Role", rules=proxy_account.create_rules())
+    role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": PROXY}
+    yield create(
+        "RoleBinding", roleRef=role, subjects=[{"kind": "ServiceAccount", "name": PROXY, "namespace": place.namespace}]
+    )
+    yield create("ConfigMap", name=PROGRAM_MAP, data={"__main__.py": OLD_ENTRY}, binaryData=PROGRAM.binary_data)
+    yield document
+    mesh_ports = [
+        {"name": "mesh", "port": MESH_PORT},
+        {"name": NEW_PORT_NAME, "port": MESH_PORT + 1, "targetPort": NEW_PORT_NAME},
+        {"name": "agent", "port": AGENT_PORT},
+    ]
+    yield create("Service", spec={"selector": POD_LABELS, "ports": mesh_ports})
+    yield create_deployment(federation, dc, place)
+    budget = {"maxUnavailable": 1, "selector": {"matchLabels": POD_LABELS}, EVICTION_POLICY: "AlwaysAllow"}
+    yield create("PodDisruptionBudget", spec=budget)
+    for each in (each for each in called if not each.is_from_chart(place)):
+        yield from (create_import(part, place.namespace) for part in each.split())
+        if each.headless:
+            ports = [{"name": port.name, "port": port.port} for port in each.ports]
+            yield create("Service", name=each.hostname, spec={"clusterIP": "None", "ports": ports})
+
+
+def create_controller_settings(federation: Federation, dc: Datacenter) -> Manifest:
+    """Return the ConfigMap from which a cluster's controller configures the shared proxies."""
+    settings = proxy_config.describe_controller(federation, dc)
+    return create_document(CONTROLLER_SETTINGS, settings.site.namespace, asdict(settings))
+
+
+def _create_scrape_annotations(dc: Datacenter) -> dict[str, str]:
+    """Return the annotations by which Prometheus finds pods, unless a PodMonitor selects them."""
+    if get_value(dc.probe, "monitoring.enabled") is False or get_value(dc.probe, "monitoring.serviceMonitor.enabled"):
+        return {}
+    return {"prometheus.io/scrape": "true", "prometheus.io/port": str(AGENT_PORT)}
+
+
+def create_deployment(federation: Federation, dc: Datacenter, place: Place) -> Manifest:
+    """Return the Deployment of a namespace's proxies."""
+    settings = federation.get_proxy_settings(place)
+    found = create_object("Deployment", PROXY, place.namespace, spec=_create_spec(federation, dc, settings))
+    text = " ".join(f"{key}={value}" for key, value in proxy_settings.describe(settings).items())
+    found["metadata"]["annotations"] = {SETTINGS: text, VERSION: meshkit.__version__}
+    return found
+
+
+def choose_replicas(settings: ProxySettings, found: Manifest | None) -> int:
+    """Return the number of pods. Keep that of a Deployment that the user has scaled, unless a setting is given."""
+    was_set = "replicas=" in (get_value(found, "metadata.annotations") or {}).get(SETTINGS, "")
+    scaled = 0 if settings.replicas or was_set else get_value(found, "spec.replicas")
+    return scaled or proxy_settings.add_defaults(settings).replicas
+
+
+def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings) -> Manifest:
+    """Return the Deployment's spec. The pods have the Python and the placement of the mesh probe."""
+    probe = datacenter_values.probe_values(federation, dc, "")
+    selector = {"matchLabels": POD_LABELS}
+    init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
+    if federation.is_shared(settings.place):
+        agent = containers[-1]
+        agent["env"] = [*agent["env"], {"name": SHARED_VARIABLE, "value": "true"}]
+    template = specs.create_template(
+        containers,
+        labels=POD_LABELS,
+        annotations={
+            "meshkit.dev/program": PROGRAM.digest[:16],
+            "cluster-autoscaler.kubernetes.io/safe-to-evict": "true",
+            **_create_scrape_annotations(dc),
+        },
+        initContainers=[init],
+        serviceAccountName=PROXY,
+        terminationGracePeriodSeconds=GRACE_S,
+        volumes=[
+            PROGRAM.create_volume(PROGRAM_MAP),
+            {"name": "envoy", "emptyDir": {"medium": "Memory", "sizeLimit": "32Mi"}},
+            proxy_account.VOLUME,
+        ],
+        **create_placement(probe, dc, selector),
+    )
+    return {
+        "replicas": choose_replicas(settings, None),
+        "selector": selector,
+        "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": "25%"}},
+        "template": template,
+    }
+
+
+def create_placement(probe: Mapping[str, Any], dc: Datacenter, selector: Manifest) -> dict[str, Any]:
+    """Return the arguments for a template whose pods are spread, with the user and the nodes of the mesh probe."""
+    return {
+        "user": specs.ASSIGNED_USER if dc.platform == "openshift" else specs.DEFAULT_USER,
+        "security": {} if dc.platform == "openshift" else {"fsGroup": specs.DEFAULT_USER.gid},
+        "nodeSelector": {**specs.LINUX_NODES, **(probe.get("nodeSelector") or {})},
+        "topologySpreadConstraints": [
+            {"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": selector}
+            for key in ("kubernetes.io/hostname", "topology.kubernetes.io/zone")
+        ],
+        **{key: probe[key] for key in ("tolerations", "imagePullSecrets") if probe.get(key)},
+    }
+
+
+def _create_containers(probe: Mapping[str, Any], settings: ProxySettings, envoy_image: str) -> Iterator[Manifest]:
+    applied = proxy_settings.add_defaults(settings)
+    mounts = [{"name": "envoy", "mountPath": "/envoy"}, PROGRAM.create_mount()]
+    create = partial(
+        specs.create_container,
+        workingDir="/envoy",
+        imagePullPolicy=probe.get("imagePullPolicy") or "IfNotPresent",
+        volumeMounts=mounts,
+    )
+    create_python = partial(
+        create,
+        image=probe.get("imagePython") or DEFAULT_IMAGE,
+        command=PROGRAM.create_command(),
+        env=[{"name": MEMORY_VARIABLE, "value": str(applied.memory_limit_bytes)}],
+        resources=proxy_settings.get_resources(settings, for_agent=True),
+    )
+    yield create_python("init", args=["init"])
+    yield create(
+        "proxy",
+        image=envoy_image,
+        command=["/usr/local/bin/envoy", "--config-path", "bootstrap.json", "--disable-hot-restart"],
+        args=["--concurrency", str(applied.workers), *envoy.OPTIONS],
+        resources=proxy_settings.get_resources(settings, for_agent=False),
+        ports=[{"name": NEW_PORT_NAME, "containerPort": MESH_PORT}],
+        livenessProbe=LIVENESS,
+        lifecycle={"preStop": {"httpGet": {"path": "/drained", "port": AGENT_PORT}}},
+    )
+    yield create_python(
+        CONTROL_CONTAINER,
+        volumeMounts=[*mounts, proxy_account.MOUNT],
+        ports=[{"name": "metrics", "containerPort": AGENT_PORT}],
+        readinessProbe={"httpGet": {"path": "/ready", "port": AGENT_PORT}, "periodSeconds": 1, "timeoutSeconds": 5},
+    )

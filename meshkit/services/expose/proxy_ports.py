@@ -1,0 +1,59 @@
+"""Give each exposed port, and each port of a member, its own port in the proxies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from meshkit.base.errors import UsageError
+from meshkit.base.model.exposure import ExposedPort, Exposure, Member, split_all
+from meshkit.services.expose.pod.names import FIRST_IMPORT_PORT
+
+MAX_PORTS = 1000
+"""A limit that keeps the desired state below the size limit of its Secret."""
+
+BLOCK_SIZE = 64
+BLOCKS = 183
+"""MAX_PORTS take 16 ranges in a NetworkPolicy, and the last block ends below Linux's ephemeral ports."""
+
+
+def assign(
+    known: Sequence[Exposure], old: Exposure, ports: Sequence[ExposedPort], new: Exposure | None = None
+) -> tuple[ExposedPort, ...]:
+    """Keep the proxies' ports of existing ports, and give new ports free ones. ``new`` has changed callers."""
+    kept = {port.port: port.proxy_port for port in old.ports}
+    free = _list_free(known, new or old, len(ports) - len(kept), "select fewer ports with --port")
+    return tuple(replace(port, proxy_port=kept.get(port.port) or next(free)) for port in ports)
+
+
+def assign_to_members(known: Sequence[Exposure], new: Exposure) -> Exposure:
+    """Return the exposure of a headless Service, whose members keep the ports that they have in ``known``."""
+    before = next((each.split() for each in known if each.name == new.name), ())
+    kept = {(each.member, port.port): port.proxy_port for each in before for port in each.ports}
+    hint = f"each of the {len(new.members)} members needs {len(new.ports)} of them; select fewer ports with --port"
+    free = _list_free(known, new, len(new.members) * len(new.ports) - len(kept), hint)
+    members = []
+    for name in new.hostnames:
+        proxy_ports = tuple(kept.get((name, port.port)) or next(free) for port in new.ports)
+        members.append(Member(name, proxy_ports))
+    return replace(new, members=tuple(members))
+
+
+def _list_free(known: Sequence[Exposure], new: Exposure, added: int, hint: str) -> Iterator[int]:
+    """Return the free ports: first in the blocks of exposures with the same callers, then in empty blocks."""
+    used = {port.proxy_port for each in split_all(known) for port in each.ports}
+    if len(used) + added > MAX_PORTS:
+        raise UsageError(f"a federation can expose at most {MAX_PORTS} ports", hint)
+    alike = [each for each in known if each.name == new.name or _get_callers(each) == _get_callers(new)]
+    own = {port.proxy_port for each in split_all(alike) for port in each.ports}
+    others = used - own
+    starts = range(FIRST_IMPORT_PORT, FIRST_IMPORT_PORT + BLOCKS * BLOCK_SIZE, BLOCK_SIZE)
+    blocks = [range(start, start + BLOCK_SIZE) for start in starts]
+    blocks.sort(key=lambda block: (not others.isdisjoint(block), own.isdisjoint(block)))
+    return (number for block in blocks for number in block if number not in used)
+
+
+def _get_callers(exposure: Exposure) -> set[object]:
+    """Return what decides the rules for an exposure's ports. The proxies' own namespace needs no rule."""
+    admitted = {*exposure.allowed, *exposure.allowed_ranges}
+    return {*admitted, *exposure.callers} if admitted else set()

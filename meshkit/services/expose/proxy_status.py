@@ -1,0 +1,118 @@
+"""Read the pages of the proxies' agents through port forwards."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from functools import partial
+from http import HTTPStatus
+from typing import cast
+from urllib.parse import urlencode
+
+from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
+from meshkit.base.kubernetes import is_ready
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_objects
+from meshkit.services.expose.pod.health import NO_APPLICATION
+from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNKNOWN
+from meshkit.services.expose.pod.status import REQUIRED_KEYS, DestinationStatus, ProxyStatus
+from meshkit.services.expose.pod.view import Json
+
+TIMEOUT_S = 10.0
+
+Statuses = Mapping[Place, Mapping[str, ProxyStatus]]
+"""The status of each ready proxy, by namespace and pod."""
+
+
+class SilentEnvoyError(UnreachableError):
+    """A proxy's agent responds, but its Envoy doesn't."""
+
+
+def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
+    """Return the ready pods of a namespace's proxies. ``ending`` adds those that still finish open requests."""
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_objects.SELECTOR)
+    return [
+        pod["metadata"]["name"]
+        for pod in pods
+        if is_ready(pod) and (ending or not pod["metadata"].get("deletionTimestamp"))
+    ]
+
+
+def read_page(context: Context, place: Place, pod: str, path: str) -> Json:
+    """Return an agent's page, or raise UnreachableError."""
+    try:
+        status, body = context.kube[place.datacenter].pod_get(pod, place.namespace, AGENT_PORT, path)
+        if status == HTTPStatus.OK:
+            return dict(json.loads(body))
+    except (ValueError, TypeError, NotFoundError) as error:
+        raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place)) from error
+    if status == HTTPStatus.SERVICE_UNAVAILABLE:
+        raise SilentEnvoyError(
+            f"pod {pod} returned HTTP status {status}, because Envoy doesn't respond", scope=str(place)
+        )
+    raise UnreachableError(f"pod {pod} returned HTTP status {status}", scope=str(place))
+
+
+def read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
+    """Return the status of a proxy, or raise UnreachableError."""
+    page = read_page(context, place, pod, "/status")
+    if not page.keys() >= REQUIRED_KEYS:
+        raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place))
+    return cast("ProxyStatus", page)
+
+
+def read_pods(context: Context, place: Place, *, ending: bool = False) -> dict[str, ProxyStatus]:
+    """Return the status of each ready proxy in a namespace, by pod."""
+    pods = list_pods(context, place, ending=ending)
+    return dict(zip(pods, call_each(partial(read_status, context, place), pods), strict=True))
+
+
+def read_places(context: Context, places: Iterable[Place]) -> tuple[Statuses, dict[Place, MeshkitError]]:
+    """Return the statuses, and the errors of the namespaces that can't be read."""
+    return call_all({place: partial(read_pods, context, place) for place in places}, TIMEOUT_S)
+
+
+def can_serve(report: DestinationStatus) -> bool:
+    """Return whether a datacenter has ready pods that accept connections."""
+    return report["state"] == READY and not report.get("failure")
+
+
+def get_state(reports: Mapping[str, DestinationStatus], datacenter: str) -> str:
+    """Return a datacenter's state in one proxy's reports about a port.
+
+    Failed connections count only if another datacenter can serve, because a Service can have ports that no pod uses.
+    """
+    report = reports.get(datacenter)
+    if report is None:
+        return UNKNOWN
+    if report["state"] == READY and report.get("failure") and any(map(can_serve, reports.values())):
+        return NO_APPLICATION
+    return report["state"]
+
+
+def get_states(exposure: Exposure, statuses: Statuses) -> dict[str, str]:
+    """Return the state of each serving datacenter. It is ready only if all callers' proxies report that.
+
+    Without a report of a caller, use the datacenter's own. Without any report, the state is ``unknown``.
+    """
+    caller_pages = [page for place in exposure.callers for page in statuses.get(place, {}).values()]
+    states = {}
+    for place in exposure.servers:
+        keys = [each.get_key(port) for each in exposure.split() if place in each.servers for port in each.ports]
+        imports = [page["imports"].get(key, {}) for page in caller_pages for key in keys]
+        found = [get_state(each, place.datacenter) for each in imports]
+        found = found or [
+            page["exports"].get(key, UNKNOWN) for page in statuses.get(place, {}).values() for key in keys
+        ]
+        states[place.datacenter] = next((state for state in found if state != READY), READY if found else "unknown")
+    return states
+
+
+def send_request(context: Context, place: Place, key: str, path: str = "/") -> Json:
+    """Call an imported port from a proxy's pod. Return ``status``, ``seconds`` and a proxy's ``error``."""
+    pods = list_pods(context, place)
+    if not pods:
+        raise UnreachableError("no proxy is ready", scope=str(place))
+    return read_page(context, place, pods[0], f"/request?{urlencode({'key': key, 'path': path})}")

@@ -1,0 +1,151 @@
+"""Measure the requests for gates at the serving proxies, so that the distance between clusters doesn't count."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from meshkit.base.errors import MeshkitError
+from meshkit.base.events import Finished, Progress, Started, TaskFailed
+from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.exposure import Exposure, Place
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.deploy.release import Release
+from meshkit.deploy.traffic_control import GateError
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import proxy_status
+from meshkit.services.expose.flows import Counts, Flow
+from meshkit.services.expose.meter import Meter, read_sample
+from meshkit.services.expose.proxy_objects import SELECTOR
+from meshkit.services.rollouts import blind_spots, gates, hidden_faults
+
+POLL_S = 0.4
+WORST_FIRST = ("failed", "open", "passed")
+
+
+class _Result(NamedTuple):
+    """The state of a Service's gate in the datacenters of ``scope``."""
+
+    scope: str
+    hostname: str
+    verdict: gates.Verdict
+
+
+class GateWatch:
+    """The gates of one rollout. The baseline has all requests that datacenters served before their upgrade."""
+
+    def __init__(self, context: Context, release: Release, services: Sequence[str], old: Iterable[str]) -> None:
+        self._context = context
+        self._namespace = release.namespace
+        self._gate = release.rollout.gate
+        exposures = {each.name: each for each in context.federation.exposures}
+        self._exposures = [exposures[name] for name in services]
+        self._baseline = {name: Meter() for name in old}
+        self._old = dict(self._baseline)
+        self._read(self._old)
+
+    def retire(self, names: Iterable[str]) -> None:
+        """Stop adding the requests of datacenters to the baseline."""
+        self._read({name: self._old.pop(name) for name in names if name in self._old})
+
+    def run_step(
+        self, names: Sequence[str], percent: int, shift: Callable[[], None], *, together: bool = False
+    ) -> None:
+        """Call ``shift``, and wait until each datacenter has passed, or all ``together``.
+
+        Otherwise, raise GateError.
+        """
+        context = self._context
+        meters = {name: Meter() for name in names}
+        scope = ", ".join(names)
+        task = f"traffic {percent}%"
+        groups = {scope: [*meters.values()]} if together else {name: [meters[name]] for name in names}
+        context.observe(Started(task, scope, self._gate.duration_s))
+        self._read(meters)
+        shift()
+        began = context.clock.monotonic()
+        while True:
+            problems = self._read(meters | self._old)
+            seconds = context.clock.monotonic() - began
+            # Unreadable proxies and failovers come first, because they explain why requests are missing.
+            results = [self._explain_problem(name, problems[name]) for name in names if name in problems]
+            if seconds >= self._gate.duration_s:  # no gate passes earlier
+                results += self._find_failovers(names)
+            results += self._find_avoided_pods(meters)
+            results += self._evaluate_groups(groups, seconds)
+            worst = min(results, key=lambda each: WORST_FIRST.index(each.verdict.state))
+            verdict = worst.verdict
+            if verdict.state == "passed":
+                context.observe(Finished(task, seconds, scope, text=_summarize(results)))
+                return
+            if verdict.state == "failed" or seconds >= self._gate.duration_s + self._gate.timeout_s:
+                context.observe(TaskFailed(task, verdict.text, scope))
+                text = f"Service {worst.hostname} failed its gate at {percent}%: {verdict.text}"
+                raise GateError(text, verdict.hint, scope=worst.scope)
+            context.observe(Progress(task, f"{percent}%: {verdict.text}", scope))
+            context.clock.sleep(POLL_S)
+
+    def _explain_problem(self, name: str, problem: MeshkitError) -> _Result:
+        """Return an open result for unreadable proxies, which show nothing about the release."""
+        command = f"{kubectl(self._context.get_cluster(name).context, self._namespace)} describe pods"
+        hint = problem.hint or f"check the proxies before you deploy again: {command} -l {SELECTOR}"
+        return _Result(name, self._exposures[0].hostname, gates.Verdict("open", problem.text, hint))
+
+    def _find_failovers(self, names: Sequence[str]) -> Iterator[_Result]:
+        """Ask the proxies next to the release, which are always among its callers."""
+        statuses, errors = proxy_status.read_places(self._context, [Place(name, self._namespace) for name in names])
+        for place, error in errors.items():
+            yield self._explain_problem(place.datacenter, error)
+        for place, pages in statuses.items():
+            for exposure in self._exposures:
+                for verdict in hidden_faults.find_failovers(exposure, place.datacenter, pages.values()):
+                    yield _Result(place.datacenter, exposure.hostname, verdict)
+
+    def _find_avoided_pods(self, meters: Mapping[str, Meter]) -> Iterator[_Result]:
+        for name, meter in meters.items():
+            for exposure in self._exposures:
+                for verdict in hidden_faults.find_avoided_pods(self._context, exposure, name, meter):
+                    yield _Result(name, exposure.hostname, verdict)
+
+    def _evaluate_groups(self, groups: Mapping[str, Sequence[Meter]], seconds: float) -> Iterator[_Result]:
+        old = _get_flows(self._baseline.values())
+        for scope, meters in groups.items():
+            new = _get_flows(meters)
+            for exposure in self._exposures:
+                yield _Result(scope, exposure.hostname, self._evaluate(exposure, new, old, seconds))
+
+    def _evaluate(self, exposure: Exposure, new: Sequence[Flow], old: Sequence[Flow], seconds: float) -> gates.Verdict:
+        name = exposure.name
+        if len(exposure.ports) > 1:
+            for port in exposure.ports:
+                new_counts = _count(new, name, port.port)
+                old_counts = _count(old, name, port.port)
+                if failure := gates.evaluate_port(self._gate, new_counts, old_counts, port):
+                    return failure
+        unit = gates.get_unit(exposure.ports)
+        verdict = gates.evaluate(self._gate, new=_count(new, name), old=_count(old, name), seconds=seconds, unit=unit)
+        return verdict._replace(text=verdict.text + blind_spots.describe_unchecked(exposure))
+
+    def _read(self, meters: Mapping[str, Meter]) -> Mapping[str, MeshkitError]:
+        calls = {name: partial(read_sample, self._context, Place(name, self._namespace), "served") for name in meters}
+        samples, errors = call_all(calls, proxy_status.TIMEOUT_S)
+        for name, sample in samples.items():
+            meters[name].add(sample)
+        return errors
+
+
+def _summarize(results: Sequence[_Result]) -> str:
+    """Return the figures of each Service in the first datacenter."""
+    shown = [each for each in results if each.scope == results[0].scope]
+    if len(shown) == 1:
+        return shown[0].verdict.text
+    return "; ".join(f"{each.hostname}: {each.verdict.text}" for each in shown)
+
+
+def _get_flows(meters: Iterable[Meter]) -> list[Flow]:
+    return [flow for each in meters for flow in each.get_flows()]
+
+
+def _count(flows: Iterable[Flow], service: str, port: int | None = None) -> Counts:
+    return sum((flow.window for flow in flows if flow.service == service and port in (None, flow.port)), Counts())

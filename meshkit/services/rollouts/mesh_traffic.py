@@ -1,0 +1,161 @@
+"""Drain the clusters of a release while they change, and remove the exposures that it no longer needs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from meshkit.base.events import Finished
+from meshkit.base.model.exposure import Exposure
+from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.clusters.cluster import PlainCluster
+from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.session import Session
+from meshkit.deploy import records
+from meshkit.deploy.routed_services import Routes
+from meshkit.deploy.run import Run
+from meshkit.deploy.strategy import Strategy
+from meshkit.deploy.traffic_control import TrafficControl
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose import exposures
+from meshkit.services.rollouts import headless_entries, release_exposures, service_owners
+from meshkit.services.rollouts.mesh_link import MeshLink
+from meshkit.services.rollouts.valves import Valves
+
+
+class MeshTraffic(TrafficControl):
+    """The traffic of an installed release, as rollbacks and deletions need it."""
+
+    def __init__(self, link: MeshLink, session: Session[PlainCluster], name: str) -> None:
+        self._link = link
+        self._name = name
+        self._namespace = session.clusters[0].namespace
+        self._datacenters = link.find_datacenters(session)
+        self._strategy = Strategy.model_validate({})
+        self._wanted: dict[str, Exposure] = {}
+        self._valves = self._open_valves(self._own)
+
+    @property
+    def _own(self) -> Mapping[str, Exposure]:
+        return release_exposures.find_own(self._link.context, self._namespace, self._name)
+
+    @property
+    def _own_headless(self) -> Mapping[str, Exposure]:
+        return release_exposures.find_own(self._link.context, self._namespace, self._name, headless=True)
+
+    def get_routes(self) -> Routes:
+        """Return the ports that the proxies serve."""
+        return get_routes(self._own.values())
+
+    def begin_rollback(self, run: Run, /) -> None:
+        """Take the traffic from unverified clusters, or return it to the old clusters of blue/green."""
+        self._wanted = {}
+        extent = records.find_newest(run.records.values()).extent
+        if extent.standby:
+            self._switch(extent.standby, [name for name in extent.clusters if name not in extent.standby])
+        else:
+            self._valves.limit(
+                dict.fromkeys(
+                    self._find(
+                        [
+                            name
+                            for name, each in run.records.items()
+                            if each.last.result in ("running", "failed") and each.last.revision
+                        ]
+                    ),
+                    0,
+                )
+            )
+
+    def hold(self, run: Run, wave: Sequence[str], /, *, force: bool = False) -> None:
+        """Send the wave's requests to other clusters, and wait for the open ones."""
+        names = self._find(wave)
+        began = run.session.clock.monotonic()
+        if not any({*each.datacenters} - {*names} for each in self._own.values()):
+            return
+        ready = self._valves.find_ready() if force else self._valves.wait_for_substitute(names)
+        run.report(wave, "draining")
+        self._valves.limit(dict.fromkeys(names, 0))
+        self._valves.wait_for_proxies(force=force)
+        if ready - {*names}:
+            call_each(lambda name: self._valves.wait_for_requests(name, self._strategy.drain_timeout_s), names)
+            run.session.observe(
+                Finished(
+                    "drain",
+                    run.session.clock.monotonic() - began,
+                    ", ".join(wave),
+                    text="requests go to other clusters",
+                )
+            )
+
+    def admit(self, _: Run, wave: Sequence[str], /, *, force: bool = False) -> None:
+        """Remove the wave's limits."""
+        self._valves.limit(dict.fromkeys(self._find(wave)))
+        self._valves.wait_for_proxies(force=force)
+
+    def finish(self, run: Run, /) -> None:
+        """Remove all limits, and the parts of exposures that no installed revision uses."""
+        sites = run.session.each(
+            lambda each: run.read(each.name),
+            [
+                each
+                for each in run.session.clusters
+                if each.name in self._datacenters and run.records[each.name].last.is_finished
+            ],
+        )
+        objects = {self._datacenters[name]: each.current.objects for name, each in sites.items()}
+        own = self._own
+        context = self._narrow(objects)
+        for name, each in objects.items():
+            service_owners.take_back(context.kube[name], own.values(), each)
+        if context.federation != self._link.context.federation:
+            self._link.update(context, [*own.values(), *self._own_headless.values()])
+            self._valves = self._open_valves(self._own)
+        self._valves.limit(dict.fromkeys(objects))
+
+    def _narrow(self, objects: Mapping[str, Sequence[Manifest]]) -> Context:
+        known = {each.name: each for each in self._link.context.federation.exposures}
+        for name, each in self._own.items():
+            known[name] = release_exposures.narrow(replace(each, callers=self._wanted.get(name, each).callers), objects)
+        context = exposures.with_exposures(self._link.context, known.values())
+        for name, each in self._own_headless.items():
+            known[name] = self._settle(context, each, objects)
+            context = exposures.with_exposures(context, known.values())
+        return context
+
+    def _settle(self, context: Context, exposure: Exposure, objects: Mapping[str, Sequence[Manifest]]) -> Exposure:
+        return headless_entries.settle(context, exposure, objects)
+
+    def _switch(
+        self,
+        active: Sequence[str],
+        idle: Sequence[str],
+        test: Callable[[Callable[[], None]], None] = lambda shift: shift(),
+    ) -> None:
+        """Move all requests at once. Drain the idle clusters only after the active ones have passed the test."""
+        new = self._find(active)
+        old = self._find(idle)
+        self._valves.limit(
+            {name: 0 for name in new if any(name in self._valves.rules.get_drained(each) for each in self._own)},
+            dict.fromkeys(new, False),
+        )
+        self._valves.wait_until_ready(new)
+        test(partial(self._valves.limit, dict.fromkeys(new) | dict.fromkeys(old, 0)))
+        self._valves.limit(dict.fromkeys(old), dict.fromkeys(old, bool(new)))
+        self._valves.wait_for_proxies()
+
+    def _find(self, clusters: Iterable[str]) -> list[str]:
+        return [self._datacenters[name] for name in clusters if name in self._datacenters]
+
+    def _open_valves(self, names: Collection[str]) -> Valves:
+        return Valves(
+            self._link.context,
+            [each for name, each in self._own.items() if name in names],
+            skip_unreachable=self._link.skip_unreachable,
+        )
+
+
+def get_routes(exposed: Iterable[Exposure]) -> Routes:
+    """Return the routes for the Services of these exposures."""
+    return {each.hostname: {str(port.port): port.proxy_port for port in each.ports} for each in exposed}

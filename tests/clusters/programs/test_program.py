@@ -1,0 +1,185 @@
+"""Test how programs are packed, and that they run without installed packages."""
+
+from __future__ import annotations
+
+import base64
+import io
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import zipfile
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+import pytest
+
+from fakes.federation import described
+from fakes.local_pods import adapt_command
+from linux_only import needs_linux
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.exposure import Place
+from meshkit.clusters.programs import libraries
+from meshkit.clusters.programs.program import MAX_BYTES, PACKAGE
+from meshkit.diagnosis.capture.live import container
+from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
+from meshkit.diagnosis.trace.plain.collect import agent
+from meshkit.probes.bandwidth import transfers
+from meshkit.probes.control.agent_program import AGENT
+from meshkit.services.expose import proxy_objects
+
+SMALL = [
+    container.PROGRAM,
+    proxy_objects.PROGRAM,
+    namespaces.PROGRAM,
+    requests.PROGRAM,
+    agent.PROGRAM,
+    transfers.PROGRAM,
+]
+FEDERATION = described()
+PROXY_MODULE = "services/expose/pod/main.py"
+PRINT_AGENT = """
+import sys
+from meshkit.probes.control.agent_program import AGENT
+sys.stdout.buffer.write(AGENT.archive)
+"""
+IMPORT_ALL = """
+import importlib, sys, zipfile
+sys.path.insert(0, sys.argv[1])
+for name in zipfile.ZipFile(sys.argv[1]).namelist():
+    if name != "__main__.py":
+        importlib.import_module(name.removesuffix(".py").removesuffix("/__init__").replace("/", "."))
+assert callable(sys.modules[sys.argv[2]].main)
+"""
+
+
+def run_python(*arguments, **options):
+    return subprocess.run([sys.executable, *arguments], capture_output=True, timeout=120, check=False, **options)
+
+
+@pytest.fixture
+def package(tmp_path, monkeypatch):
+    """Pack a copy of the proxy's modules, which a test can edit."""
+    for path in (path for pattern in proxy_objects.PROGRAM.files for path in PACKAGE.parent.glob(pattern)):
+        copy = tmp_path / path.relative_to(PACKAGE)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, copy)
+    monkeypatch.setattr("meshkit.clusters.programs.program.PACKAGE", tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def create_proxies(monkeypatch):
+    """Return a function that packs the program again, and returns the proxies' objects by kind and name."""
+
+    def create():
+        monkeypatch.setattr(proxy_objects, "PROGRAM", replace(proxy_objects.PROGRAM))
+        objects = proxy_objects.create_objects(FEDERATION, FEDERATION.primary, Place("aks", "shop"))
+        return {(each["kind"], each["metadata"]["name"]): each for each in objects}
+
+    return create
+
+
+@needs_linux("the programs of pods")
+@pytest.mark.parametrize("program", SMALL, ids=lambda each: each.module)
+def test_archive_has_all_imports(program, tmp_path):
+    (tmp_path / "program.zip").write_bytes(program.archive)
+    done = run_python("-IS", "-c", IMPORT_ALL, tmp_path / "program.zip", program.module)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("program", [AGENT, proxy_objects.PROGRAM], ids=lambda each: each.module)
+def test_archive_leaves_room_in_config_map(program):
+    assert len(program.archive) < 0.8 * MAX_BYTES
+
+
+@pytest.mark.parametrize("program", [AGENT, *SMALL], ids=lambda each: each.module)
+def test_modules_need_no_docstrings(program):
+    with zipfile.ZipFile(io.BytesIO(program.archive)) as file:
+        own = [name for name in file.namelist() if name.startswith("meshkit/")]
+        assert [name for name in own if b"__doc__" in file.read(name)] == []
+
+
+def test_installed_libraries_do_not_change_archive(tmp_path):
+    for name in ("dns", "h2", "hpack", "hyperframe"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "__init__.py").write_text("__version__ = '99'\n")
+
+    done = run_python("-c", PRINT_AGENT, env=os.environ | {"PYTHONPATH": str(tmp_path)})
+
+    assert done.stdout == AGENT.archive, done.stderr
+
+
+def test_comments_and_docstrings_change_no_object_of_proxies(package, create_proxies):
+    before = create_proxies()
+    module = package / PROXY_MODULE
+    module.write_text("# A new comment\n\n" + module.read_text().replace('"""', '"""New words.\n\n', 1))
+
+    assert create_proxies() == before
+
+
+def test_line_endings_and_hidden_files_change_no_object_of_proxies(package, create_proxies):
+    before = create_proxies()
+    for path in list(package.rglob("*.py")):
+        path.write_bytes(path.read_bytes().replace(b"\n", b"\r\n"))
+        path.with_name(f"._{path.name}").write_bytes(b"\0\5\x16\7\xff")
+
+    assert create_proxies() == before
+
+
+def test_code_changes_pod_template_of_proxies(package, create_proxies):
+    deployment = ("Deployment", proxy_objects.PROXY)
+    before = create_proxies()[deployment]["spec"]["template"]
+    module = package / PROXY_MODULE
+    module.write_text(module.read_text() + "LIMIT = 1\n")
+
+    assert create_proxies()[deployment]["spec"]["template"] != before
+
+
+def test_threads_share_one_archive():
+    program = replace(agent.PROGRAM)
+    with ThreadPoolExecutor(4) as pool:
+        archives = list(pool.map(lambda _: program.archive, range(4)))
+
+    assert all(each is archives[0] for each in archives)
+
+
+def test_digest_depends_on_files_and_not_on_compression():
+    program = container.PROGRAM
+    assert replace(program, is_compressed=False).digest == program.digest
+    assert replace(program, excluded=("meshkit/diagnosis/capture/packet.py",)).digest != program.digest
+
+
+@pytest.mark.parametrize("change", [{"files": ("dns/*.py",)}, {"libraries": ("yaml/*",)}], ids=str)
+def test_pattern_never_matches_installed_package(change):
+    with pytest.raises(MeshkitError, match=r"no file (dns|yaml)/\*") as raised:
+        _ = replace(AGENT, **change).digest
+    assert raised.value.hint == libraries.INSTALL_HINT
+
+
+@needs_linux("the program of a pod")
+def test_loader_passes_arguments_and_rest_of_stdin():
+    program = namespaces.PROGRAM
+    with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (listening, closed)]
+        stdin = program.archive + json.dumps(addresses).encode() + b"\n"
+        done = run_python(*adapt_command(program.create_loader_command("open"))[1:], input=stdin)
+    assert json.loads(done.stdout) == {addresses[0]: "open", addresses[1]: "Connection refused"}
+
+
+def test_proxy_of_old_release_restarts_with_new_config_map(tmp_path):
+    """These pods mount the ConfigMap as the package meshkit.expose.pod."""
+    mount = tmp_path / "program/meshkit/expose/pod"
+    mount.mkdir(parents=True)
+    (mount / "__main__.py").write_text(proxy_objects.OLD_ENTRY)
+    for name, content in proxy_objects.PROGRAM.binary_data.items():
+        (mount / name).write_bytes(base64.b64decode(content))
+    environment = {"PYTHONPATH": str(tmp_path / "program")}
+
+    done = run_python("-S", "-m", "meshkit.expose.pod", "init", cwd=tmp_path, env=environment)
+
+    assert done.returncode == 0, done.stderr
+    assert "admin" in json.loads((tmp_path / "bootstrap.json").read_text())

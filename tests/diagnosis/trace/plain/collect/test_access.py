@@ -1,0 +1,27 @@
+"""Test how a trace gets into the source's network."""
+
+from dataclasses import replace
+
+import pytest
+
+from fakes.fleet import create_session
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.programs import libraries
+from meshkit.diagnosis.trace.plain.arguments import TraceOptions
+from meshkit.diagnosis.trace.plain.collect import agent
+from meshkit.diagnosis.trace.plain.collect.access import open_access
+
+
+def test_damaged_installation_fails_before_pod_changes(monkeypatch, tmp_path):
+    monkeypatch.setattr(libraries, "PATH", tmp_path / "libraries.zip")
+    monkeypatch.setattr(agent, "PROGRAM", replace(agent.PROGRAM))
+    session = create_session("a")
+    pod = {"metadata": {"name": "web", "namespace": "shop"}, "spec": {"containers": [{"name": "main"}]}, "status": {}}
+
+    with (
+        pytest.raises(MeshkitError) as raised,
+        open_access(session, session.kube["a"], pod, TraceOptions(), pytest.fail),
+    ):
+        pass
+
+    assert raised.value.hint == libraries.INSTALL_HINT

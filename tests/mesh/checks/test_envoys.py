@@ -1,0 +1,82 @@
+"""Test the warnings about versions of Envoy and Consul, on fixed days."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any
+
+import pytest
+
+from fakes.federation import FakeFederation
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.federation_state import FederationState
+from meshkit.mesh.checks import check
+from meshkit.mesh.checks.catalog import FEDERATION_CHECKS
+from meshkit.mesh.consul import images
+from meshkit.mesh.consul.running_envoys import list_envoys
+from meshkit.mesh.federation import observe, runner
+
+DAY = datetime(2026, 12, 31, tzinfo=UTC)
+RELEASED = "docker.io/envoyproxy/envoy:v1.36.4"
+
+
+def find_hints(
+    state: FederationState, containers: dict[str, str], values: Any = None, **changes: Any
+) -> dict[str, str]:
+    """Return the hints by code, if each datacenter runs these images by container name."""
+    pod = {"metadata": {}, "spec": {"containers": [{"name": name, "image": each} for name, each in containers.items()]}}
+    envoys = list_envoys(Datacenter("aks", "aks", values=values or {}), [pod])
+    datacenters = tuple(replace(dc, envoys=envoys, **changes) for dc in state.datacenters)
+    results = check.run(replace(state, seen_at=DAY, datacenters=datacenters), FEDERATION_CHECKS)
+    warnings = (each for each in results if each.code.startswith(("envoy_", "consul_")) and each.verdict != "pass")
+    return {each.code: f"{each.verdict}: {each.hint}" for each in warnings}
+
+
+DEFAULTS = {"mesh-gateway": images.ENVOY, "sidecar": images.ENVOY, "proxy": images.PROXY_ENVOY}
+
+
+def test_default_images_cause_no_warning_in_lab(healthy: FederationState) -> None:
+    assert find_hints(healthy, DEFAULTS, consul_version="1.14.11", platform="lab") == {}
+
+
+def test_default_images_need_only_upgrade_of_consul(healthy: FederationState) -> None:
+    hint = "warn: upgrade Consul to 2.0, and later to 2.1: meshkit upgrade --consul-version 2.0.3"
+    hints = find_hints(healthy, DEFAULTS, consul_version="1.22.7")
+    assert hints == {"consul_unsupported": hint, "envoy_unsupported": hint}
+
+
+def test_upgrades_end_all_warnings(healthy: FederationState) -> None:
+    running = {"mesh-gateway": "envoyproxy/envoy:v1.38.9", "proxy": images.PROXY_ENVOY}
+    hint = "warn: upgrade Consul to 2.1: meshkit upgrade --consul-version 2.1.0"
+    assert find_hints(healthy, running, consul_version="2.0.3") == {"consul_unsupported": hint}
+    assert find_hints(healthy, running, consul_version="2.1.0") == {}
+
+
+@pytest.mark.parametrize("container", ["mesh-gateway", "sidecar", "proxy"])
+def test_released_image_is_replaced_by_federate(healthy: FederationState, container: str) -> None:
+    hints = find_hints(healthy, {container: RELEASED}, platform="lab")
+    assert hints["envoy_vulnerable"] == "warn: install the current images: meshkit federate"
+
+
+def test_image_of_user_is_replaced_in_mesh_yaml(healthy: FederationState) -> None:
+    image = "own.example/envoy:distroless-v1.37.0"
+    hints = find_hints(healthy, {"mesh-gateway": image}, {"global": {"imageEnvoy": image}})
+    assert hints == {
+        "envoy_vulnerable": "warn: set datacenters.aks.values.global.imageEnvoy in mesh.yaml to "
+        "own.example/envoy:distroless-v1.37.11, then run: meshkit federate -f mesh.yaml"
+    }
+
+
+def test_dataplane_is_not_taken_for_old_envoy(healthy: FederationState) -> None:
+    assert find_hints(healthy, {"mesh-gateway": "hashicorp/consul-dataplane:1.9.11"}) == {}
+
+
+def test_images_are_read_from_pods() -> None:
+    world = FakeFederation()
+    runner.run(world.context())
+    metadata = {"name": "old", "namespace": "consul", "labels": {"app": "mesh-probe"}}
+    spec = {"containers": [{"name": "sidecar", "image": RELEASED}]}
+    world.clusters["eks"].put({"kind": "Pod", "metadata": metadata, "spec": spec, "status": {}})
+    state = observe.observe(world.context())
+    assert [[envoy.version for envoy in dc.envoys] for dc in state.datacenters] == [[], ["1.36.4"]]

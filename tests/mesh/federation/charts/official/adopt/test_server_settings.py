@@ -1,0 +1,92 @@
+"""Test that the adoption follows the Consul settings that users give their servers."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from fakes.federation import FakeFederation
+from mesh.federation.charts.official.adopt.test_validation import AKS, EKS, with_values
+from meshkit.mesh.federation.charts.official.adopt import server_settings, take_over, validation
+
+JSON = '{"primary_datacenter": "aks", "encrypt": "secret"}'
+
+
+@pytest.mark.parametrize("text", [JSON, f'"{JSON}"', '{"acl_datacenter": "AKS"}'])
+def test_primary_in_extra_config_stays_primary(text: str) -> None:
+    found = [with_values(server={"extraConfig": text})(EKS), AKS]
+    assert take_over.choose_primary(found, "") == "aks"
+    assert list(validation.find_problems(found, "aks")) == []
+    assert [problem.hint for problem in validation.find_problems(found, "eks")] == ["use --primary aks"]
+
+
+def test_primary_that_names_itself_is_no_secondary() -> None:
+    assert with_values(server={"extraConfig": JSON})(AKS).primary_datacenter == ""
+
+
+@pytest.mark.parametrize("given", [{"federation": {"enabled": True}}, {"acls": {"createReplicationToken": True}}])
+def test_prepared_primary_is_preferred(given: dict[str, Any]) -> None:
+    assert take_over.choose_primary([EKS, with_values(**{"global": given})(AKS)], "") == "aks"
+
+
+@pytest.mark.parametrize(
+    ("volume", "primary"),
+    [
+        ({"type": "secret", "load": True, "items": [{"key": "serverConfigJSON", "path": "config.json"}]}, "aks"),
+        ({"type": "secret", "load": True}, ""),
+        ({"type": "configMap", "load": True}, "aks"),
+        ({"type": "configMap", "load": False}, ""),
+    ],
+)
+def test_primary_is_read_from_loaded_files(world: FakeFederation, volume: dict[str, Any], primary: str) -> None:
+    metadata = {"name": "theirs", "namespace": "default"}
+    hcl = '# primary_datacenter = "old"\nprimary_datacenter = "aks"\n'
+    secret = {"serverConfigJSON": base64.b64encode(JSON.encode()).decode()}
+    world.clusters["eks"].put({"kind": "Secret", "metadata": metadata, "data": secret})
+    world.clusters["eks"].put({"kind": "ConfigMap", "metadata": metadata, "data": {"a.hcl": hcl}})
+    values = {"server": {"extraVolumes": [{"name": "theirs", **volume}]}}
+
+    volumes = server_settings.read_volumes(world.context().kube["eks"], "default", values)
+
+    assert replace(EKS, volumes=volumes).primary_datacenter == primary
+    assert "encrypt" not in str(volumes)
+
+
+def test_template_in_extra_config_is_replaced_by_its_result(world: FakeFederation) -> None:
+    metadata = {"name": "consul-server-tmp-extra-config", "namespace": "default"}
+    world.clusters["eks"].put({"kind": "ConfigMap", "metadata": metadata, "data": {"extra-from-values.json": JSON}})
+    values = {"server": {"extraConfig": "{{ toJson .Values.ours }}"}}
+    found = server_settings.render_extra_config(world.context().kube["eks"], "default", "consul", values)
+    assert found == {"server": {"extraConfig": JSON}}
+
+
+def test_volume_that_would_keep_a_second_primary_is_refused() -> None:
+    found = [AKS, replace(EKS, volumes={"theirs": {"primary_datacenter": "eks"}})]
+    (problem,) = validation.find_problems(found, "aks")
+    assert "volume theirs makes eks a primary" in problem.text
+
+
+@pytest.mark.parametrize(
+    ("given", "text"),
+    [
+        ({"server": {"extraConfig": '{"retry_join_wan": ["a"]}'}}, "the setting retry_join_wan"),
+        ({"server": {"extraConfig": '{"domain": "corp"}'}}, "the DNS domain is corp"),
+        ({"server": {"extraConfig": '{"datacenter": "aks"}'}}, "2 clusters use the datacenter name aks"),
+        ({"server": {"extraConfig": "log_json = true"}}, "the release's value server.extraConfig is not"),
+        ({"ui": True}, "the release's value ui is not a mapping"),
+        ({"team": "a", "server": {"annotations": "team: {{ .Values.team }}"}}, "team is used in a template"),
+    ],
+)
+def test_setting_that_meshkit_cant_keep_is_refused(given: dict[str, Any], text: str) -> None:
+    (problem,) = validation.find_problems([AKS, with_values(**given)(EKS)], "aks")
+    assert text in problem.text
+
+
+def test_plan_lists_leftover_values() -> None:
+    found = [with_values(controller={"enabled": True})(AKS), EKS]
+    federation = take_over.create_federation(found, "mesh", "aks", take_over.ChartOptions())
+    assert "controller" not in federation.primary.values
+    assert "aks: meshkit removes controller from" in "\n".join(take_over.list_consequences(found, federation))

@@ -1,0 +1,198 @@
+"""Test the checks of the official chart's values."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from fakes.federation import FakeFederation, officially
+from meshkit.base.errors import CombinedError, MeshkitError
+from meshkit.mesh.federation import runner
+from meshkit.mesh.federation.charts.official import value_checks
+from meshkit.mesh.federation.preflight import chart_values
+from meshkit.mesh.federation.steps import preflight
+
+
+@pytest.fixture
+def world() -> FakeFederation:
+    """Return two new clusters and a federation with the official chart."""
+    made = FakeFederation()
+    made.federation = officially(made.federation)
+    return made
+
+
+def change(world: FakeFederation, **changes: Any) -> None:
+    """Change the desired state of the secondary."""
+    aks, eks = world.federation.datacenters
+    world.federation = replace(world.federation, datacenters=(aks, replace(eks, **changes)))
+
+
+def find_problems(world: FakeFederation) -> list[tuple[str, str]]:
+    return [(problem.message, problem.hint) for problem in chart_values.find_problems(world.context())]
+
+
+def test_default_values_have_no_problem(world: FakeFederation) -> None:
+    assert find_problems(world) == []
+
+
+WRONG: dict[str, tuple[dict[str, Any], str, str]] = {
+    "a typo": (
+        {"values": {"server": {"storge": "1Gi"}}},
+        "datacenters.eks.values.server.storge: the official chart 1.9.11 has no such value",
+        "use the similar value server.storage",
+    ),
+    "a key of the light chart": (
+        {"values": {"networkPolicies": {"enabled": True}}},
+        "datacenters.eks.values.networkPolicies: the official chart 1.9.11 has no such value",
+        "values.yaml",
+    ),
+    "boolean instead of a mapping": (
+        {"values": {"server": True}},
+        "datacenters.eks.values.server: expected a mapping of Helm values",
+        "use the keys from values.yaml of the official chart 1.9.11",
+    ),
+    "boolean instead of a nested mapping": (
+        {"values": {"connectInject": {"apiGateway": True}}},
+        "datacenters.eks.values.connectInject.apiGateway: expected a mapping of Helm values",
+        "use the keys from values.yaml of the official chart 1.9.11",
+    ),
+    "number instead of requests": (
+        {"values": {"server": {"resources": {"requests": 5}}}},
+        "datacenters.eks.values.server.resources.requests: expected a mapping of Helm values",
+        "use the keys from values.yaml of the official chart 1.9.11",
+    ),
+    "extraConfig without JSON": (
+        {"values": {"server": {"extraConfig": "log_json = true"}}},
+        "datacenters.eks.values.server.extraConfig: expected a JSON object as text",
+        "log_json",
+    ),
+    "extraConfig with a list": (
+        {"values": {"server": {"extraConfig": "[]"}}},
+        "datacenters.eks.values.server.extraConfig: expected a JSON object as text",
+        "log_json",
+    ),
+    "another domain": (
+        {"values": {"global": {"domain": "mesh"}}},
+        "datacenters.eks.values.global.domain: meshkit supports only the domain consul",
+        "remove this value",
+    ),
+    "certificate name that is not in a list": (
+        {"values": {"global": {"tls": {"serverAdditionalDNSSANs": "consul.example.com"}}}},
+        "datacenters.eks.values.global.tls.serverAdditionalDNSSANs: expected a list of DNS names",
+        "names for the server certificate",
+    ),
+    "URL as certificate name": (
+        {"values": {"global": {"tls": {"serverAdditionalDNSSANs": ["https://consul.example.com"]}}}},
+        "datacenters.eks.values.global.tls.serverAdditionalDNSSANs: expected a list of DNS names",
+        "names for the server certificate",
+    ),
+    "name as IP address of the certificate": (
+        {"values": {"global": {"tls": {"serverAdditionalIPSANs": ["consul.example.com"]}}}},
+        "datacenters.eks.values.global.tls.serverAdditionalIPSANs: expected a list of IP addresses",
+        "addresses for the server certificate",
+    ),
+    "API server with a local address": (
+        {"api_server": ""},
+        (
+            "eks: the primary's Consul servers can't reach the API server, because the address in the kubeconfig works "
+            "only on this machine"
+        ),
+        "datacenters.eks.k8sAuthMethodHost",
+    ),
+}
+
+
+@pytest.mark.parametrize(("changes", "message", "hint"), WRONG.values(), ids=WRONG.keys())
+def test_invalid_values_are_problems(world: FakeFederation, changes: dict[str, Any], message: str, hint: str) -> None:
+    change(world, **changes)
+    ((said, advice),) = find_problems(world)
+    assert said == message
+    assert hint in advice
+    with pytest.raises(MeshkitError, match=re.escape(message)):
+        preflight.plan(world.context())
+
+
+def test_valid_certificate_names_have_no_problem(world: FakeFederation) -> None:
+    tls = {"serverAdditionalDNSSANs": ["consul.example.com", "*.example.com"], "serverAdditionalIPSANs": ["::1"]}
+    change(world, values={"global": {"domain": "consul", "tls": tls}})
+    assert find_problems(world) == []
+
+
+def test_primary_needs_no_api_server_address(world: FakeFederation) -> None:
+    aks, eks = world.federation.datacenters
+    world.federation = replace(world.federation, datacenters=(replace(aks, api_server=""), eks))
+    assert find_problems(world) == []
+
+
+def test_registry_needs_known_image(world: FakeFederation) -> None:
+    later = {"chart_version": "1.9.99", "chart_path": "", "image_registry": "mirror.example"}
+    world.federation = replace(world.federation, **later)  # type: ignore[arg-type]
+    described = [list(value_checks.check_values(world.federation, dc)) for dc in world.federation.datacenters]
+    assert ["Consul image" in problem.message for (problem,) in described] == [True, True]
+    change(world, values={"global": {"image": "mirror.example/consul:1.22.9"}})
+    assert list(value_checks.check_values(world.federation, world.federation.secondaries[0])) == []
+    upgraded = replace(world.federation.primary, consul_version="1.22.9")
+    assert list(value_checks.check_values(world.federation, upgraded)) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "values", "hint"),
+    [
+        pytest.param(
+            "If global.federation.enabled is true, global.tls.enabled must be true",
+            {"global": {"tls": {"enabled": False}}},
+            "correct datacenters.eks.values.global.tls.enabled",
+            id="message with a key of the user",
+        ),
+        pytest.param(
+            "x must be true",
+            {},
+            "correct datacenters.eks.values. For the rules, see the chart's consul/templates",
+            id="other message",
+        ),
+    ],
+)
+def test_error_contains_message_of_chart(world: FakeFederation, text: str, values: dict[str, Any], hint: str) -> None:
+    change(world, values=values)
+    world.wan.helms["eks"].refuses = text
+    with pytest.raises(MeshkitError) as raised:
+        runner.run(world.context())
+    assert raised.value.message == f"eks: the chart rejects its values: {text}"
+    assert raised.value.hint.startswith(hint)
+    assert [cluster.list("Secret") for cluster in world.clusters.values()] == [[], []]
+
+
+def test_problems_of_values_and_clusters_are_reported_together(world: FakeFederation) -> None:
+    change(world, values={"zzz": 1, "server": {"replicsa": 1}})
+    world.clusters["aks"].faults.unreachable = True
+    with pytest.raises(CombinedError) as raised:
+        preflight.plan(world.context())
+    assert len(raised.value.errors) == 3
+
+
+def test_missing_chart_is_a_problem_of_each_datacenter(world: FakeFederation) -> None:
+    world.federation = replace(world.federation, chart_path="")
+    messages = [message for message, _ in find_problems(world)]
+    assert messages == [
+        f"{name}: https://helm.releases.hashicorp.com has no chart consul 1.9.11" for name in ("aks", "eks")
+    ]
+
+
+def test_installed_values_are_not_rendered(world: FakeFederation) -> None:
+    # Rendering a chart takes seconds, so meshkit only renders changed values.
+    runner.run(world.context())
+    for helm in world.wan.helms.values():
+        helm.refuses = "would be seen"
+    assert find_problems(world) == []
+    change(world, values={"server": {"logLevel": "debug"}})
+    assert [message for message, _ in find_problems(world)] == ["eks: the chart rejects its values: would be seen"]
+
+
+def test_light_chart_is_not_checked() -> None:
+    light = FakeFederation()
+    for helm in light.wan.helms.values():
+        helm.refuses = "would be seen"
+    assert list(chart_values.find_problems(light.context())) == []

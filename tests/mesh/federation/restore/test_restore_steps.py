@@ -1,0 +1,176 @@
+"""Test restoring a datacenter."""
+
+from __future__ import annotations
+
+import pytest
+
+from fakes.consul import FakeConsul
+from fakes.faults import Killed, Killer
+from fakes.federation import FakeFederation
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Manifest, Ref
+from meshkit.mesh.federation import lock, runner
+from meshkit.mesh.federation.backup.archive import Backup
+from meshkit.mesh.federation.backup.create import create_backup
+from meshkit.mesh.federation.restore.restore_steps import create_steps
+from meshkit.mesh.federation.rotation import gossip_key, tokens
+
+ENTRY = {"Kind": "service-intentions", "Name": "api", "Sources": [{"Name": "web", "Action": "allow"}]}
+
+
+@pytest.fixture
+def backup(mesh: FakeFederation) -> Backup:
+    """Return a backup of a federation with an intention."""
+    consul(mesh, "aks").write_config_entry(ENTRY)
+    return create_backup(mesh.context())[0]
+
+
+def consul(mesh: FakeFederation, name: str) -> FakeConsul:
+    held = mesh.state.secrets()
+    assert held
+    return FakeConsul(mesh.wan, name, held.tokens["bootstrap"].reveal())
+
+
+def restore(mesh: FakeFederation, backup: Backup, killer: Killer | None = None) -> None:
+    """Restore the primary."""
+    with lock.held(mesh.context(killer=killer)) as locked:
+        runner.run(locked, create_steps(mesh.federation, "aks", backup))
+
+
+def can_connect(mesh: FakeFederation, name: str) -> bool:
+    return consul(mesh, name).allowed("web", "api")
+
+
+def test_lost_primary_keeps_tokens_and_intentions(mesh: FakeFederation, backup: Backup) -> None:
+    before = set(mesh.wan.store("aks").tokens)
+    mesh.add_cluster("aks")  # replaces the old one
+    restore(mesh, backup)
+    assert set(mesh.wan.store("aks").tokens) == before
+    assert mesh.wan.store("aks").deregistered == ["consul-server-0"]
+    assert can_connect(mesh, "aks")
+    assert can_connect(mesh, "eks")
+
+
+def test_federate_refuses_to_replace_lost_data(mesh: FakeFederation, backup: Backup) -> None:
+    # If the primary were empty, the other datacenter would delete its own tokens and intentions.
+    mesh.add_cluster("aks")  # replaces the old one
+    with (
+        pytest.raises(MeshkitError, match="aks: the primary has lost its tokens and intentions") as raised,
+        lock.held(mesh.context()) as locked,
+    ):
+        runner.run(locked)
+    assert raised.value.hint == "restore the data from a backup: meshkit restore FILE"
+    restore(mesh, backup)
+    assert can_connect(mesh, "eks")
+
+
+def test_restore_keeps_newer_tokens_and_revokes_old_ones(mesh: FakeFederation, backup: Backup) -> None:
+    held = mesh.state.secrets()
+    assert held
+    mesh.state.save_secrets(held.prepare(("agent",)).switch(("agent",)).forget(("agent",)))
+    restore(mesh, backup)
+    new = mesh.state.secrets()
+    assert new
+    valid = mesh.wan.store("aks").tokens
+    assert new.tokens["agent"].reveal() in valid
+    assert held.tokens["agent"].reveal() not in valid
+
+
+def test_restore_keeps_tokens_of_unfinished_rotation(mesh: FakeFederation, backup: Backup) -> None:
+    # Servers that have not restarted still use the old token.
+    held = mesh.state.secrets()
+    assert held
+    mesh.state.save_secrets(held.prepare(("agent",)).switch(("agent",)))
+    restore(mesh, backup)
+    assert held.tokens["agent"].reveal() in mesh.wan.store("aks").tokens
+
+
+def test_servers_read_new_management_token_before_restore(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After an interrupted rotation, the servers still use the old token. The backup doesn't contain the new one."""
+    runner.run(mesh.context(), tokens.STEPS[:-2])
+    restore_snapshot, reasons = FakeConsul.restore_snapshot, list[str]()
+
+    def watch(consul: FakeConsul, content: bytes) -> None:
+        servers = mesh.clusters["aks"].get(Ref("StatefulSet", "consul-server", "consul"))
+        assert servers
+        reasons.extend(servers["spec"]["template"]["metadata"].get("annotations", {}).values())
+        restore_snapshot(consul, content)
+
+    monkeypatch.setattr(FakeConsul, "restore_snapshot", watch)
+    restore(mesh, backup)
+    assert [reason for reason in reasons if "restore" in reason]
+
+
+def test_restored_secondary_waits_for_current_tokens(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The backup contains only old tokens. The primary replicates the current tokens a moment later."""
+    runner.run(mesh.context(), tokens.STEPS)
+    restore_snapshot = FakeConsul.restore_snapshot
+
+    def restore_slowly(consul: FakeConsul, content: bytes) -> None:
+        restore_snapshot(consul, content)
+        mesh.wan.cut("eks", "aks")
+        mesh.clock.at(mesh.clock.slept_s + 2, lambda: mesh.wan.heal("eks", "aks"))
+
+    monkeypatch.setattr(FakeConsul, "restore_snapshot", restore_slowly)
+    with lock.held(mesh.context()) as locked:
+        runner.run(locked, create_steps(mesh.federation, "eks", backup))
+    assert can_connect(mesh, "eks")
+
+
+def test_recovered_secondary_waits_for_tokens(mesh: FakeFederation, backup: Backup) -> None:
+    """New servers have no tokens until Consul replicates the tokens from the primary."""
+    mesh.add_cluster("eks")  # replaces the old one
+    mesh.wan.cut("eks", "aks")
+    mesh.clock.at(mesh.clock.slept_s + 5, lambda: mesh.wan.heal("eks", "aks"))
+    with lock.held(mesh.context()) as locked:
+        runner.run(locked, create_steps(mesh.federation, "eks", backup))
+    assert can_connect(mesh, "eks")
+
+
+def test_interrupted_restore_keeps_tokens_of_secondaries(
+    mesh: FakeFederation, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The backup lacks the current tokens. Secondaries delete all tokens that the primary doesn't have."""
+    runner.run(mesh.context(), tokens.STEPS)
+    new = mesh.state.secrets()
+    assert new
+    write_token = FakeConsul.write_token
+
+    def write_and_die(consul: FakeConsul, secret: str, accessor: str, body: Manifest) -> None:
+        write_token(consul, secret, accessor, body)
+        raise Killed
+
+    monkeypatch.setattr(FakeConsul, "write_token", write_and_die)
+    with pytest.raises(Killed):
+        restore(mesh, backup)
+    assert {token.reveal() for token in new.tokens.values()} <= set(mesh.wan.store("eks").tokens)
+
+
+def test_restore_revokes_tokens_of_rotation_that_backup_interrupted(mesh: FakeFederation) -> None:
+    held = mesh.state.secrets()
+    assert held
+    runner.run(mesh.context(), tokens.STEPS[:-1])
+    during = create_backup(mesh.context())[0]
+    runner.run(mesh.context(), tokens.STEPS[-1:])
+    restore(mesh, during)
+    assert not {token.reveal() for token in held.tokens.values()} & set(mesh.wan.store("aks").tokens)
+
+
+def test_restore_works_after_gossip_key_was_replaced(mesh: FakeFederation, backup: Backup) -> None:
+    runner.run(mesh.context(), gossip_key.STEPS)
+    mesh.add_cluster("aks")  # replaces the old one
+    restore(mesh, backup)
+    assert mesh.wan.reaches("eks", "aks")
+
+
+@pytest.mark.parametrize("share", [0.3, 0.6, 0.9])
+def test_interrupted_recovery_can_be_repeated(mesh: FakeFederation, backup: Backup, share: float) -> None:
+    mesh.add_cluster("aks")  # replaces the old one
+    with pytest.raises(Killed):
+        restore(mesh, backup, Killer(int(share * 30)))
+    restore(mesh, backup)
+    assert can_connect(mesh, "eks")

@@ -1,0 +1,89 @@
+"""Test listing what ``federate`` would change in a datacenter."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+
+from fakes.federation import FakeFederation
+from meshkit.base.errors import MeshkitError
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation.drift import list_differences
+
+
+def list_for(mesh: FakeFederation, name: str) -> tuple[str, ...]:
+    return list_differences(mesh.context(), next(dc for dc in mesh.federation.datacenters if dc.name == name))
+
+
+def test_new_federation_has_no_differences(mesh: FakeFederation) -> None:
+    assert list_for(mesh, "aks") == list_for(mesh, "eks") == ()
+
+
+@pytest.mark.parametrize(
+    ("ref", "sentence"),
+    [
+        pytest.param(
+            Ref("Secret", "meshkit-gossip", "consul"), "Secret meshkit-gossip: missing or changed", id="secret"
+        ),
+        pytest.param(
+            Ref("ConfigMap", "meshkit-federation", "consul"),
+            "ConfigMap meshkit-federation: missing or changed",
+            id="marker",
+        ),
+        pytest.param(
+            Ref("Service", "meshkit-mesh-gateway", "consul"),
+            "Service meshkit-mesh-gateway, port 443: missing or changed",
+            id="gateway",
+        ),
+    ],
+)
+def test_deleted_object_is_listed(mesh: FakeFederation, ref: Ref, sentence: str) -> None:
+    mesh.clusters["eks"].remove(ref)
+    assert list_for(mesh, "eks") == (sentence,)
+    assert list_for(mesh, "aks") == ()
+
+
+@pytest.mark.parametrize("release", ["consul", "mesh-probe"])
+def test_failed_release_is_listed(mesh: FakeFederation, release: str) -> None:
+    mesh.wan.helms["eks"].leave(release, "consul", "failed")
+    assert list_for(mesh, "eks") == (f"Helm release {release}: the release has the status failed",)
+
+
+def test_expiring_certificate_is_listed(mesh: FakeFederation) -> None:
+    mesh.clock.advance(timedelta(days=300).total_seconds())
+    (sentence,) = list_for(mesh, "aks")
+    assert sentence.startswith("server certificate: expires on ")
+
+
+@pytest.mark.parametrize("lost", ["federation.json", "authority.pem"])
+def test_nothing_is_listed_without_state_directory(mesh: FakeFederation, lost: str) -> None:
+    mesh.clusters["eks"].remove(Ref("Secret", "meshkit-gossip", "consul"))
+    (mesh.state.path / lost).unlink()
+    assert list_for(mesh, "eks") == ()
+
+
+def test_differences_are_listed_while_another_cluster_is_unreachable(mesh: FakeFederation) -> None:
+    mesh.clusters["eks"].faults.unreachable = True
+    assert list_for(mesh, "aks") == ()
+    mesh.clusters["aks"].remove(Ref("Secret", "meshkit-gossip", "consul"))
+    assert list_for(mesh, "aks") == ("Secret meshkit-gossip: missing or changed",)
+    with pytest.raises(MeshkitError, match="eks: can't connect to the API server"):
+        list_for(mesh, "eks")
+
+
+def test_missing_chart_is_listed(mesh: FakeFederation, tmp_path: Path) -> None:
+    mesh.federation = replace(mesh.federation, chart_path=str(tmp_path / "gone"))
+    found = list_for(mesh, "eks")
+    assert any(line.startswith("Helm release consul: chart") and "does not exist" in line for line in found)
+
+
+def test_secrets_are_read_with_one_call(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster, read = mesh.clusters["eks"], list[Ref]()
+    get = cluster.get
+    monkeypatch.setattr(cluster, "get", lambda ref: (read.append(ref), get(ref))[1])
+    assert list_for(mesh, "eks") == ()
+    assert read
+    assert "Secret" not in {ref.kind for ref in read}

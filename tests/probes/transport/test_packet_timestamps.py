@@ -1,0 +1,64 @@
+"""Test enabling the kernel's packet timestamps."""
+
+from __future__ import annotations
+
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from linux_only import needs_icmp, needs_linux
+from meshkit.probes.transport import packet_timestamps
+from meshkit.probes.transport.packet_timestamps import Message
+
+pytestmark = needs_linux("packet timestamps")
+
+TESTS = Path(__file__).parents[2]
+FIRST_PROBE = """
+from meshkit.probes.mechanisms.icmp import IcmpTarget
+from probes.once import observe
+
+print(observe(IcmpTarget("127.0.0.1"), timeout_s=5).rtt_source)
+"""
+
+
+@pytest.fixture
+def unstamped(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Remove the timestamps of the next packets, as if the kernel had not enabled timestamps yet.
+
+    Tests set the number of packets in the returned list.
+    """
+    left, real = [0], packet_timestamps.receive
+
+    def receive(endpoint: socket.socket, size: int, flags: int = 0) -> Message | None:
+        message = real(endpoint, size, flags)
+        if message is None or left[0] <= 0:
+            return message
+        left[0] -= 1
+        return message._replace(stamp=0)
+
+    monkeypatch.setattr(packet_timestamps, "receive", receive)
+    return left
+
+
+def test_enable_globally_waits_for_timestamp(unstamped: list[int]) -> None:
+    unstamped[0] = 3
+    with packet_timestamps.enable_globally():
+        assert unstamped == [0]
+
+
+def test_enable_globally_stops_waiting(unstamped: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(packet_timestamps, "STAMPING_NS", 1_000_000)
+    unstamped[0] = 1 << 30
+    with packet_timestamps.enable_globally():
+        assert 0 < unstamped[0] < 1 << 30
+
+
+@needs_icmp()
+def test_first_probe_has_kernel_timestamp() -> None:
+    for _ in range(5):
+        command = [sys.executable, "-c", FIRST_PROBE]
+        said = subprocess.run(command, cwd=TESTS, capture_output=True, text=True, check=True)
+        assert said.stdout.strip() == "kernel"
