@@ -16,9 +16,10 @@ from pasting import shell
 
 from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
 from meshkit.base.events import ignore
+from meshkit.base.model.problems import Problem
 from meshkit.base.process import invocation
 from meshkit.diagnosis.health.catalog import CHECKS
-from meshkit.diagnosis.trace.cause import Cause, Detection
+from meshkit.diagnosis.trace.cause import Cause
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
@@ -73,7 +74,7 @@ def _render_fixes(context: Context, path: ServicePath) -> Iterator[tuple[str, st
         service = GATEWAY_SERVICE if "gateway" in cause.hop else path.destination.service
         names = {"service": service, "name": service, "kind": "service-resolver", "address": "192.0.2.1"}
         found = [
-            Detection("", end.datacenter, names=names | _name_node(context, cause, end.datacenter))
+            Problem("", end.datacenter, names=names | _name_node(context, cause, end.datacenter))
             for end in (path.source, path.destination)
         ]
         detected = replace(cause, detect=lambda _, found=found: found)  # type: ignore[misc]

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
 
 from meshkit.base.kubernetes import kubectl
-from meshkit.diagnosis.trace.hops import DESCRIPTIONS, Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.hops import DESCRIPTIONS
 
 E = TypeVar("E")
-Severity = Literal["error", "suspected", "warning", "note"]
 SEVERITIES: dict[Severity, str] = {
     "error": "error (breaks the path)",
     "suspected": "suspected (may break the path; explains a failure only if no cause with severity error was found)",
@@ -45,28 +45,10 @@ PAGE_NAMES = {
 
 
 @dataclass(frozen=True)
-class Detection:
-    """One place where a cause was detected. ``hop``, ``severity`` and ``fix`` override the cause's values.
-
-    ``names`` are values for the placeholders in the fix.
-    """
-
-    text: str
-    datacenter: str = ""
-    hop: Hop | None = None
-    names: Mapping[str, str] = field(default_factory=dict)
-    severity: Severity | None = None
-    fix: str = ""
-
-
-Detections = Iterator[Detection]
-
-
-@dataclass(frozen=True)
 class Cause(Generic[E]):
     """A problem that can break a path. ``symptom`` is its effect, and ``evidence`` is how a trace detects it.
 
-    ``fix`` may contain placeholders: those of its kind of path, ``Detection.names`` and ``PAGE_NAMES``.
+    ``fix`` may contain placeholders: those of its kind of path, ``Problem.names`` and ``PAGE_NAMES``.
     """
 
     code: str
@@ -75,7 +57,7 @@ class Cause(Generic[E]):
     symptom: str
     evidence: str
     fix: str
-    detect: Callable[[E], Iterable[Detection]]
+    detect: Callable[[E], Iterable[Problem]]
     severity: Severity = "error"
 
 
@@ -99,10 +81,10 @@ class Causes(list[Cause[E]]):
         evidence: str,
         fix: str,
         severity: Severity = "error",
-    ) -> Callable[[Callable[[E], Detections]], Callable[[E], Detections]]:
+    ) -> Callable[[Callable[[E], Problems]], Callable[[E], Problems]]:
         """Return a decorator that adds a cause with the decorated function as its detection."""
 
-        def decorate(detect: Callable[[E], Detections]) -> Callable[[E], Detections]:
+        def decorate(detect: Callable[[E], Problems]) -> Callable[[E], Problems]:
             cause = Cause(
                 code,
                 hop=hop or self._hop,

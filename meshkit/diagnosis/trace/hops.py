@@ -3,25 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal
 
-Hop = Literal[
-    "lookup",
-    "source sidecar",
-    "source gateway",
-    "network",
-    "destination gateway",
-    "destination sidecar",
-    "service",
-    "control plane",
-    "source pod",
-    "dns",
-    "egress policy",
-    "load balancer",
-    "ingress policy",
-    "destination pod",
-    "application",
-]
+from meshkit.base.model.problems import Hop
 
 DESCRIPTIONS: dict[Hop, str] = {
     "lookup": "how the source finds the destination: Consul catalog, upstream of its sidecar, DNS",

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from meshkit.diagnosis.trace.cause import Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.diagnosis.trace.pod_history import Restart
 
 MAX_LINES = 6
@@ -31,11 +30,11 @@ def describe_restarts(restarts: Iterable[PathRestart]) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(str, latest_first)))[:MAX_LINES]
 
 
-def detect_memory_kills(restarts: Iterable[PathRestart]) -> Detections:
+def detect_memory_kills(restarts: Iterable[PathRestart]) -> Problems:
     """Yield the latest kill at each hop. Other restarts also happen during maintenance, so they are no findings."""
     latest_last = sorted(restarts, key=lambda each: each.restart.time)
     for hop, kill in {each.hop: each for each in latest_last if each.restart.is_out_of_memory}.items():
-        yield Detection(str(kill), kill.datacenter, hop, fix=create_memory_fix(kill.restart, kill.context))
+        yield Problem(str(kill), kill.datacenter, hop, fix=create_memory_fix(kill.restart, kill.context))
 
 
 def create_memory_fix(restart: Restart, context: str) -> str:

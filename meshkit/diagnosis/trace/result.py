@@ -5,13 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from meshkit.diagnosis.trace.cause import Finding, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop
+from meshkit.diagnosis.trace.cause import Finding
 
 Verdict = Literal["healthy", "degraded", "broken", "unknown"]
 HopVerdict = Literal["passes", "broken", "degraded", "not reached", "unknown"]
 Tested = Literal["application", "proxy", "connection", "nothing"]
-MOST_SEVERE_FIRST: tuple[Severity, ...] = ("error", "suspected", "warning", "note")
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from meshkit.diagnosis.trace.cause import Cause, Causes, Detection, Detections, render_page
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Cause, Causes, render_page
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
@@ -30,12 +31,12 @@ def test_causes_keep_their_order_and_may_name_another_hop() -> None:
     causes = Causes[str]("network")
 
     @causes.add("slow", "fact", symptom="symptom", evidence="evidence", fix="fix", severity="warning")
-    def detect_slow(evidence: str) -> Detections:
-        yield Detection(evidence)
+    def detect_slow(evidence: str) -> Problems:
+        yield Problem(evidence)
 
     @causes.add("down", "fact", hop="service", symptom="symptom", evidence="evidence", fix="fix")
-    def detect_down(evidence: str) -> Detections:
-        yield Detection(evidence)
+    def detect_down(evidence: str) -> Problems:
+        yield Problem(evidence)
 
     assert causes == [
         Cause("slow", "network", "fact", "symptom", "evidence", "fix", detect_slow, "warning"),

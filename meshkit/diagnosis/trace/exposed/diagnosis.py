@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.evidence import describe_errors
 from meshkit.diagnosis.trace.exposed.causes.degradation import OOM_KILL, list_path_restarts
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import BETWEEN, find_causes
-from meshkit.diagnosis.trace.hops import PATH, Hop, order
+from meshkit.diagnosis.trace.hops import PATH, order
 from meshkit.diagnosis.trace.path_restarts import describe_restarts
-from meshkit.diagnosis.trace.result import MOST_SEVERE_FIRST, Diagnosis, HopResult, HopVerdict, Tested, Verdict
+from meshkit.diagnosis.trace.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 from meshkit.services.expose.pod.names import UNREACHABLE
 
 WORST_FIRST: tuple[Verdict, ...] = ("broken", "unknown", "degraded", "healthy")

@@ -11,9 +11,10 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place
 from meshkit.base.model.nodes import LostNode
+from meshkit.base.model.problems import Hop
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.diagnosis.trace.evidence import SERVER_ERROR, DataSource, Pod
-from meshkit.diagnosis.trace.hops import Hop
 from meshkit.diagnosis.trace.mesh.evidence import Instance
 from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.diagnosis.trace.result import Diagnosis
@@ -25,8 +26,6 @@ from meshkit.services.expose.verification import NEEDS_JWT
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
-SLOW_S = 1.0
-"""The time from which a response is slow, without the round trips between the proxies."""
 ROUND_TRIPS = 4
 """The round trips of a request on a new connection: one for TCP, two for TLS 1.2 and one for HTTP."""
 REQUEST = "request"
@@ -286,13 +285,15 @@ class ExposedEvidence:
         if not answer or not self.succeeded or self.is_elsewhere:
             return False
         used = [report["rtt_s"] or 0.0 for each in self.imports for report in each.values() if report["weight"]]
-        return bool(answer["seconds"] > SLOW_S + ROUND_TRIPS * max(used, default=self.rtt_s))
+        return bool(answer["seconds"] > SLOW_RESPONSE_S + ROUND_TRIPS * max(used, default=self.rtt_s))
 
     @property
     def slow_directly(self) -> dict[str, float]:
         """The seconds after which the application's slow addresses have answered."""
         return {
-            at: each["seconds"] for at, each in self.direct.items() if not each["error"] and each["seconds"] > SLOW_S
+            at: each["seconds"]
+            for at, each in self.direct.items()
+            if not each["error"] and each["seconds"] > SLOW_RESPONSE_S
         }
 
     @property

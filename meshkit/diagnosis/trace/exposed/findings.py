@@ -8,14 +8,15 @@ from collections.abc import Iterator
 from meshkit.base.errors import UnreachableError
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.nodes import describe_lost, merge_lost
+from meshkit.base.model.problems import Hop, Problem, Severity
 from meshkit.base.model.shared_exposure import is_controller
 from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, Cause, Detection, Finding, Severity, fill_placeholders
+from meshkit.diagnosis.trace.cause import AT_DESTINATION, Cause, Finding, fill_placeholders
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.degradation import SLOW
 from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED, NO_RESPONSE, REQUESTS_FAILING
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE, Hop
+from meshkit.diagnosis.trace.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.causes.nodes import NODE_LOST
 from meshkit.services.expose.planning.configs import get_identity
@@ -63,7 +64,7 @@ def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     return list(dict.fromkeys([*lost, *own, *shared]))
 
 
-def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], detection: Detection) -> Finding:
+def _create_finding(evidence: ExposedEvidence, cause: Cause[ExposedEvidence], detection: Problem) -> Finding:
     """Return a detection with a fix that can be pasted."""
     path = evidence.path
     exposure = evidence.path.exposure

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.problems import MOST_SEVERE_FIRST
 from meshkit.base.process import hints
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.cause import Finding
@@ -14,7 +15,6 @@ from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.diagnosis.trace.result import MOST_SEVERE_FIRST
 from meshkit.services.exports.reader import Reading
 from meshkit.services.expose import isolation
 from meshkit.services.expose.proxy_status import can_serve

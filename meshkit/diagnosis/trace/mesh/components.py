@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from meshkit.diagnosis.trace.hops import Hop, ServicePath
+from meshkit.base.model.problems import Hop
+from meshkit.diagnosis.trace.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Instance, Measurement, PathEnd, Upstream
 from meshkit.mesh.consul.envoy_proxy import Proxy

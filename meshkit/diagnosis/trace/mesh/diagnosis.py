@@ -9,17 +9,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.evidence import describe_errors
-from meshkit.diagnosis.trace.hops import PATH, Hop, order
+from meshkit.diagnosis.trace.hops import PATH, order
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, responder
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES, config_entries, delays, history, nodes, replies
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.findings import evaluate
 from meshkit.diagnosis.trace.path_restarts import describe_restarts
-from meshkit.diagnosis.trace.result import MOST_SEVERE_FIRST, Diagnosis, HopResult, HopVerdict, Tested, Verdict
+from meshkit.diagnosis.trace.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 
 NEXT: dict[Hop, Hop] = dict(zip(PATH, (*PATH[1:], PATH[-1]), strict=True))
 SYMPTOMS = frozenset(cause.code for cause in replies.SYMPTOMS)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import shlex
 
 from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.problems import Hop, Problem
 from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, SERVER_LOGS, Cause, Detection, Finding, fill_placeholders
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.cause import AT_DESTINATION, SERVER_LOGS, Cause, Finding, fill_placeholders
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 
 
@@ -21,7 +21,7 @@ def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:
     return datacenter == evidence.route.source.datacenter and hop not in AT_DESTINATION
 
 
-def _create_finding(evidence: Evidence, cause: Cause[Evidence], detection: Detection) -> Finding:
+def _create_finding(evidence: Evidence, cause: Cause[Evidence], detection: Problem) -> Finding:
     datacenter = detection.datacenter or evidence.route.destination.datacenter
     hop = detection.hop or cause.hop
     severity = detection.severity or cause.severity

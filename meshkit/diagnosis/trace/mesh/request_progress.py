@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-from meshkit.diagnosis.trace.hops import Hop, ServiceRef
+from meshkit.base.model.problems import Hop
+from meshkit.diagnosis.trace.hops import ServiceRef
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.evidence import ChainTarget, Evidence
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy

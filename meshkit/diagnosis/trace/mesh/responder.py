@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop
 from meshkit.mesh.consul.envoy_listeners import Listener
 
 if TYPE_CHECKING:

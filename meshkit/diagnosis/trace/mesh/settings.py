@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Entries, Evidence, PathEnd
 from meshkit.mesh.consul.config_entries import ANY, INTENTIONS

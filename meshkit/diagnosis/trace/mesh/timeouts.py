@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT, Setting

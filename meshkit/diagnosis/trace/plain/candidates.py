@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, RESET, TIMEOUT, Attempt

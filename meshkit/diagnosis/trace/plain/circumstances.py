@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from meshkit.base.model.problems import Hop
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
-from meshkit.diagnosis.trace.hops import Hop
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, PolicyCheck
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
 from meshkit.diagnosis.trace.pod_history import Restart

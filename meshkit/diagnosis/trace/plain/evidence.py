@@ -6,9 +6,10 @@ import ipaddress
 from dataclasses import replace
 from http import HTTPStatus
 
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
 from meshkit.base.protocols.catalog import RISKS
 from meshkit.base.protocols.urls import OVER_UDP, SCHEMES
-from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, SLOW_S, Inside, Variation
+from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Inside, Variation
 from meshkit.diagnosis.trace.plain.path import Backend, Leg
 from meshkit.diagnosis.trace.plain.pod.messages import (
     CLOSED,
@@ -103,7 +104,7 @@ class PlainEvidence(PathRecord):
     @property
     def slow(self) -> list[Attempt]:
         """Return the requests that succeeded after a long wait."""
-        return [each for each in self.all_attempts if each.ok and each.wait_s > SLOW_S]
+        return [each for each in self.all_attempts if each.ok and each.wait_s > SLOW_RESPONSE_S]
 
     @property
     def works(self) -> bool:
@@ -158,7 +159,7 @@ class PlainEvidence(PathRecord):
     @property
     def has_impaired_lookups(self) -> bool:
         """Whether lookups failed, needed a retry, or were all slow."""
-        is_slow = min((each.took_s for each in self.lookups), default=0) > SLOW_S / 2
+        is_slow = min((each.took_s for each in self.lookups), default=0) > SLOW_STEP_S
         return (
             is_slow
             or any(each.error or each.silent for each in self.lookups)

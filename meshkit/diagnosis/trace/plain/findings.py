@@ -6,14 +6,14 @@ import shlex
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, kubectl
+from meshkit.base.model.problems import MOST_SEVERE_FIRST, Problem
 from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import Cause, Detection, Finding, fill_placeholders
+from meshkit.diagnosis.trace.cause import Cause, Finding, fill_placeholders
 from meshkit.diagnosis.trace.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.diagnosis.trace.plain.causes.differences import LAST_RESORT
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
-from meshkit.diagnosis.trace.result import MOST_SEVERE_FIRST
 
 ORDER = list(PLAIN_HOPS)
 LATE = (LAST_RESORT, "container_restarted", "keepalive_mismatch", "proxy_logged_errors")
@@ -37,7 +37,7 @@ def _rank(finding: Finding) -> tuple[int, bool, int]:
     return MOST_SEVERE_FIRST.index(finding.severity), finding.code in LATE, ORDER.index(finding.hop)
 
 
-def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: Detection) -> Finding:
+def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: Problem) -> Finding:
     namespace = e.pod["metadata"]["namespace"]
     backend = e.backend
     hop = detection.hop or cause.hop

@@ -7,8 +7,8 @@ from dataclasses import replace
 from statistics import median
 
 from meshkit.base.kubernetes import get_name
+from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.hops import Hop
 from meshkit.diagnosis.trace.plain.causes.dns import describe_lookup
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.findings import ORDER

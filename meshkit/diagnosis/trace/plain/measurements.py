@@ -11,7 +11,6 @@ from typing import Literal, NamedTuple
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt
 from meshkit.diagnosis.trace.sockets import Sockets
 
-SLOW_S = 1.0
 MIN_SAMPLES = 3
 """How often a delay or a loss must occur before it counts."""
 

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 
-from meshkit.diagnosis.trace.plain.measurements import SLOW_S, summarize_counts
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S
+from meshkit.diagnosis.trace.plain.measurements import summarize_counts
 from meshkit.diagnosis.trace.plain.path import Endpoint
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
 
@@ -109,10 +110,10 @@ class WatchLog:
 
 def _list_delays(result: Attempt | Lookup) -> Iterator[tuple[Phase, float]]:
     if isinstance(result, Lookup):
-        if not result.error and (result.has_lost_query or result.took_s > SLOW_S):
+        if not result.error and (result.has_lost_query or result.took_s > SLOW_RESPONSE_S):
             yield Phase.LOOKUP, result.took_s
     elif result.ok:
         if result.syn_retransmits:
             yield Phase.CONNECT, result.connect_s or 0
-        if result.wait_s > SLOW_S:
+        if result.wait_s > SLOW_RESPONSE_S:
             yield Phase.RESPONSE, result.wait_s

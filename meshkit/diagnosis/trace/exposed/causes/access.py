@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.errors import ForbiddenError
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.mesh import catalog
 from meshkit.services.expose.planning.configs import get_identity
@@ -22,16 +23,16 @@ CAUSES = Causes[ExposedEvidence]("destination sidecar")
     evidence="the intention in the destination's datacenter is missing or denies the connection",
     fix="allow the connection: meshkit allow {source} {destination}",
 )
-def _detect_denied(evidence: ExposedEvidence) -> Detections:
+def _detect_denied(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     entries = evidence.destination.intentions
     if entries is None or not path.is_exposed:
         return
     rule = catalog.find_rule(entries, get_identity(path.caller), get_identity(path.server), allowed=None)
     if rule is None:
-        yield Detection(f"no intention allows connections from {path.caller} to {path.server}")
+        yield Problem(f"no intention allows connections from {path.caller} to {path.server}")
     elif rule.action == "deny":
-        yield Detection(f"the intention from {rule.source} to {rule.destination} denies {path.caller}")
+        yield Problem(f"the intention from {rule.source} to {rule.destination} denies {path.caller}")
 
 
 @CAUSES.add(
@@ -42,9 +43,9 @@ def _detect_denied(evidence: ExposedEvidence) -> Detections:
     fix="send a JWT in the Authorization header of your requests. To trace with one, add --header @FILE",
     severity="note",
 )
-def _detect_jwt(evidence: ExposedEvidence) -> Detections:
+def _detect_jwt(evidence: ExposedEvidence) -> Problems:
     if evidence.needs_jwt and (jwt := evidence.path.exposure.jwt):
-        yield Detection(f"requests need a JWT of {jwt.issuer}, so the request ended at the destination's proxy")
+        yield Problem(f"requests need a JWT of {jwt.issuer}, so the request ended at the destination's proxy")
 
 
 @CAUSES.add(
@@ -54,14 +55,12 @@ def _detect_jwt(evidence: ExposedEvidence) -> Detections:
     evidence="the proxy reports why it rejects the JWT that you passed with --header",
     fix="send a valid JWT of {issuer}",
 )
-def _detect_rejected_jwt(evidence: ExposedEvidence) -> Detections:
+def _detect_rejected_jwt(evidence: ExposedEvidence) -> Problems:
     jwt = evidence.path.exposure.jwt
     if jwt and evidence.error.startswith(JWT_DENIED) and not evidence.needs_jwt and NO_KEYS not in evidence.states:
         reason = evidence.error.removeprefix(JWT_DENIED).strip("{}").replace("_", " ")
         audience = f" for the audience {' or '.join(jwt.audiences)}" if jwt.audiences else ""
-        yield Detection(
-            f"the proxy in {evidence.path.server} reports: {reason}", names={"issuer": jwt.issuer + audience}
-        )
+        yield Problem(f"the proxy in {evidence.path.server} reports: {reason}", names={"issuer": jwt.issuer + audience})
 
 
 @CAUSES.add(
@@ -72,6 +71,6 @@ def _detect_rejected_jwt(evidence: ExposedEvidence) -> Detections:
     fix="repeat the trace with access to the federation and the serving cluster",
     severity="note",
 )
-def _detect_unreadable_destination(evidence: ExposedEvidence) -> Detections:
+def _detect_unreadable_destination(evidence: ExposedEvidence) -> Problems:
     if evidence.answer and isinstance(evidence.destination.error, ForbiddenError):
-        yield Detection(f"the path continues in {evidence.path.server}, which you may not read")
+        yield Problem(f"the path continues in {evidence.path.server}, which you may not read")

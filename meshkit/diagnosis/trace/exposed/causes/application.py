@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from meshkit.base.kubernetes import get_value
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.shared_exposure import is_controller
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
 from meshkit.diagnosis.trace.exposed.causes.route import HEAL
@@ -38,7 +39,7 @@ def _find_failures(evidence: ExposedEvidence) -> dict[str, str]:
     return {f"{path.host or path.exposure.service}:{path.port.port}": reason} if reason else {}
 
 
-def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detections:
+def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Problems:
     path = evidence.path
     failures = {at: why for at, why in _find_failures(evidence).items() if (why == REFUSED) == is_refused}
     found = [f"{at} ({why})" for at, why in failures.items()]
@@ -51,7 +52,7 @@ def _report_failures(evidence: ExposedEvidence, *, is_refused: bool) -> Detectio
         fix = _get_host_fix(next(iter(failures.values()), "")) if path.host else ""
         if path.exposure.is_shared and not is_refused:
             fix = f"let NetworkPolicies admit namespace {path.server.namespace}: {{kubectl}} describe networkpolicies"
-        yield Detection(text + evidence.describe_affected(failures, evidence.connections), fix=fix)
+        yield Problem(text + evidence.describe_affected(failures, evidence.connections), fix=fix)
 
 
 def _get_host_fix(failure: str) -> str:
@@ -73,10 +74,10 @@ def _describe_application(evidence: ExposedEvidence) -> str:
     return f"{path.host or path.exposure.service} in {' or '.join(evidence.receivers) or path.server.datacenter}"
 
 
-def _create_detection(evidence: ExposedEvidence, text: str) -> Detection:
+def _create_detection(evidence: ExposedEvidence, text: str) -> Problem:
     fix = READ_HOST_LOG if evidence.path.host else ""
     affected = evidence.describe_affected(evidence.failed_directly, evidence.direct)
-    return Detection(f"{_describe_application(evidence)} {text}{affected}", fix=fix)
+    return Problem(f"{_describe_application(evidence)} {text}{affected}", fix=fix)
 
 
 @CAUSES.add(
@@ -87,9 +88,9 @@ def _create_detection(evidence: ExposedEvidence, text: str) -> Detection:
     evidence="the destination's proxies report that they could not read the issuer's keys",
     fix=f"check that the cluster reaches the issuer, or pass the keys with --jwt-keys. Read the error: {LOGS}",
 )
-def _detect_no_keys(evidence: ExposedEvidence) -> Detections:
+def _detect_no_keys(evidence: ExposedEvidence) -> Problems:
     if NO_KEYS in evidence.states and (jwt := evidence.path.exposure.jwt):
-        yield Detection(f"the proxies in {evidence.path.server} can't read the keys of {jwt.issuer}")
+        yield Problem(f"the proxies in {evidence.path.server} can't read the keys of {jwt.issuer}")
 
 
 @CAUSES.add(
@@ -99,7 +100,7 @@ def _detect_no_keys(evidence: ExposedEvidence) -> Detections:
     evidence="the Service's EndpointSlices have no ready address for the port",
     fix="start the pods, or correct the Service's selector: {kubectl} get services,pods -o wide --show-labels",
 )
-def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
+def _detect_no_pods(evidence: ExposedEvidence) -> Problems:
     side = evidence.destination
     name = evidence.path.exposure.service
     exposure = evidence.path.exposure
@@ -109,38 +110,38 @@ def _detect_no_pods(evidence: ExposedEvidence) -> Detections:
         return
     elif is_controller(exposure):
         text = f"the controller in {side.place.datacenter} is not ready, so its cluster follows no changes of exports"
-        yield Detection(text, fix=f"read its log ({{kubectl}} logs deployment/{name}), or restore it: {{restore}}")
+        yield Problem(text, fix=f"read its log ({{kubectl}} logs deployment/{name}), or restore it: {{restore}}")
     elif exposure.is_shared and exposure.member:
-        yield Detection(f"member {exposure.pod_hostname} of Service {name} in {evidence.path.home} is not ready")
+        yield Problem(f"member {exposure.pod_hostname} of Service {name} in {evidence.path.home} is not ready")
     elif exposure.is_shared and evidence.service and not get_value(evidence.service, "spec.selector"):
         yield _describe_missing_endpoints(evidence)
     elif side.error or exposure.is_shared:  # an export follows the other changes of its Service
         fix = "find out why: {trace}" if exposure.is_shared and not evidence.answer else ""
-        yield Detection(f"Service {name} in {evidence.path.home} has no ready pods", fix=fix)
+        yield Problem(f"Service {name} in {evidence.path.home} has no ready pods", fix=fix)
     elif name not in side.services:
         fix = "apply the Service's manifest or chart again. List the remaining Services with: {kubectl} get services"
-        yield Detection(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)
+        yield Problem(f"{side.place} has no Service {name}", fix=HEAL if exposure.release else fix)
     elif all(each.get("name", "") != evidence.path.port.name for each in side.services[name]["spec"].get("ports", ())):
         number = evidence.path.port.port
         text = f"port {number} of Service {name} in {side.place} was renamed or removed"
         is_renamed = any(each["port"] == number for each in side.services[name]["spec"].get("ports", ()))
         restore = "add the port to the Service again: {kubectl} describe service {service}"
-        yield Detection(text, fix="read the Service's ports again: {expose}" if is_renamed else restore)
+        yield Problem(text, fix="read the Service's ports again: {expose}" if is_renamed else restore)
     else:
-        yield Detection(f"Service {name} in {side.place} has no ready pods")
+        yield Problem(f"Service {name} in {side.place} has no ready pods")
 
 
-def _describe_missing_endpoints(evidence: ExposedEvidence) -> Detection:
+def _describe_missing_endpoints(evidence: ExposedEvidence) -> Problem:
     path = evidence.path
     text = f"Service {path.exposure.service} in {path.home} has no selector, and no ready endpoint for its port"
     fix = (
         "give an EndpointSlice a ready address, and the same port names as the Service: "
         f"{{kubectl}} describe endpointslices -l {SERVICE_LABEL}={{service}}"
     )
-    return Detection(f"{text} {path.port.name or path.port.port}", fix=fix)
+    return Problem(f"{text} {path.port.name or path.port.port}", fix=fix)
 
 
-def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str]) -> Detections:
+def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str]) -> Problems:
     exposure = evidence.path.exposure
     problem = problems.get(exposure.member)  # None if it was scaled away
     if problem or (problem is not None and NO_PODS in evidence.states):
@@ -148,7 +149,7 @@ def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str
         fix = "start its pod"
         if not evidence.publishes_unready:
             fix += "; if it waits for other members, set publishNotReadyAddresses in the Service"
-        yield Detection(f"{text}: {problem or NO_PODS}", fix=f"{fix}: {{kubectl}} get statefulsets,pods")
+        yield Problem(f"{text}: {problem or NO_PODS}", fix=f"{fix}: {{kubectl}} get statefulsets,pods")
 
 
 @CAUSES.add(
@@ -159,7 +160,7 @@ def _detect_unready_member(evidence: ExposedEvidence, problems: Mapping[str, str
     fix="check that the pods listen on the target port at 0.0.0.0, and that no NetworkPolicy rejects the proxies: "
     "{kubectl} describe service {service}",
 )
-def _detect_refused(evidence: ExposedEvidence) -> Detections:
+def _detect_refused(evidence: ExposedEvidence) -> Problems:
     exposure = evidence.path.exposure
     if not evidence.destination.members.get(exposure.name, {}).get(exposure.member):  # application_no_pods reports it
         yield from _report_failures(evidence, is_refused=True)
@@ -172,14 +173,14 @@ def _detect_refused(evidence: ExposedEvidence) -> Detections:
     evidence="the server's greeting on a test connection is an error",
     fix=f"follow the server's error. All callers share the addresses of the proxies. For more, {READ_LOGS}",
 )
-def _detect_rejection(evidence: ExposedEvidence) -> Detections:
+def _detect_rejection(evidence: ExposedEvidence) -> Problems:
     fix = "follow the server's error. All callers share the addresses of the proxies" if evidence.path.host else ""
     refusals = [(at, why.removeprefix(REFUSAL)) for at, why in evidence.connections.items() if why.startswith(REFUSAL)]
     if evidence.refusal:
         refusals.insert(0, (_describe_application(evidence), evidence.refusal))
     if refusals:
         server, error = refusals[0]
-        yield Detection(f"{server} refused the proxy: {error}", fix=fix)
+        yield Problem(f"{server} refused the proxy: {error}", fix=fix)
 
 
 @CAUSES.add(
@@ -190,7 +191,7 @@ def _detect_rejection(evidence: ExposedEvidence) -> Detections:
     fix="check that NetworkPolicies admit pods with the label meshkit.dev/proxy=true: "
     "{kubectl} describe networkpolicies",
 )
-def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
+def _detect_unreachable(evidence: ExposedEvidence) -> Problems:
     return _report_failures(evidence, is_refused=False)
 
 
@@ -201,7 +202,7 @@ def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
     evidence="the destination's proxy reports a protocol error",
     fix="change the protocol: {expose} --protocol {port}={protocol}",
 )
-def _detect_protocol(evidence: ExposedEvidence) -> Detections:
+def _detect_protocol(evidence: ExposedEvidence) -> Problems:
     port = evidence.path.port
     if _is_reset(evidence, "protocol_error"):
         if not evidence.path.exposure.jwt:
@@ -216,7 +217,7 @@ def _detect_protocol(evidence: ExposedEvidence) -> Detections:
             if evidence.path.exposure.is_shared
             else ""
         )
-        yield Detection(text, fix=fix, names={"port": str(port.port), "protocol": other})
+        yield Problem(text, fix=fix, names={"port": str(port.port), "protocol": other})
 
 
 @CAUSES.add(
@@ -226,7 +227,7 @@ def _detect_protocol(evidence: ExposedEvidence) -> Detections:
     evidence="the destination's proxy reports that the connection ended before the response",
     fix=READ_LOGS,
 )
-def _detect_closed(evidence: ExposedEvidence) -> Detections:
+def _detect_closed(evidence: ExposedEvidence) -> Problems:
     if _is_reset(evidence, "connection_termination"):
         protocol = evidence.path.port.protocol
         yield _create_detection(evidence, f"closed the connection after a request with the protocol {protocol}")
@@ -240,7 +241,7 @@ def _detect_closed(evidence: ExposedEvidence) -> Detections:
     fix=READ_LOGS,
     severity="suspected",
 )
-def _detect_slow(evidence: ExposedEvidence) -> Detections:
+def _detect_slow(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     is_open = evidence.entrance == CONNECTED and evidence.states == {READY} and evidence.is_accepting
     is_request = path.port.protocol != "tcp" and evidence.receivers == [path.server.datacenter]
@@ -256,7 +257,7 @@ def _detect_slow(evidence: ExposedEvidence) -> Detections:
     evidence="the response comes from the application, and not from a proxy",
     fix=READ_LOGS,
 )
-def _detect_errors(evidence: ExposedEvidence) -> Detections:
+def _detect_errors(evidence: ExposedEvidence) -> Problems:
     answer = evidence.answer
     failed = evidence.failed_directly
     if answer and not evidence.error and not evidence.is_elsewhere and answer["status"] >= SERVER_ERROR:
@@ -271,7 +272,7 @@ def _detect_errors(evidence: ExposedEvidence) -> Detections:
     ):
         path = evidence.path  # another datacenter has answered the trace's request
         text = f"{path.host or path.exposure.service} in {path.server.datacenter} returned HTTP status {max(statuses)}"
-        yield Detection(text, fix=READ_HOST_LOG if path.host else "")
+        yield Problem(text, fix=READ_HOST_LOG if path.host else "")
 
 
 @CAUSES.add(
@@ -283,11 +284,11 @@ def _detect_errors(evidence: ExposedEvidence) -> Detections:
     f"First read its log: {APPLICATION_LOGS}",
     severity="warning",
 )
-def _detect_avoided_pods(evidence: ExposedEvidence) -> Detections:
+def _detect_avoided_pods(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     port = f"port {path.port.port} of Service {path.exposure.service} in {path.home}"
     unnamed = "repair the server at this address. List the endpoints: {kubectl} describe service {service}"
     for each in evidence.avoided:
         name = avoided_pods.find_name(each, evidence.application.pods)
         text = f"on {port}, the proxies avoid {avoided_pods.describe(each, name)}"
-        yield Detection(text, names={"application": name}, fix="" if name else unnamed)
+        yield Problem(text, names={"application": name}, fix="" if name else unnamed)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.config import proxy_settings
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.pod.names import CLOSED, MEMORY
 
@@ -17,7 +18,7 @@ CAUSES = Causes[ExposedEvidence]("source sidecar")
     evidence="a ready proxy runs the program of meshkit 0.1.0, or reports that another pod of its namespace does",
     fix="update the mesh gateways and the proxies of all exposures: meshkit federate",
 )
-def _detect_old(evidence: ExposedEvidence) -> Detections:
+def _detect_old(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         if any(page.get("has_old_pods", True) for page in side.serving.values()):  # old pods lack the key
             text = (
@@ -25,7 +26,7 @@ def _detect_old(evidence: ExposedEvidence) -> Detections:
                 "and stall or crash if readers pause"
             )
             # This fails a check, but never explains why a trace's request has failed.
-            yield Detection(text, hop=hop, severity="warning" if evidence.answer else "error")
+            yield Problem(text, hop=hop, severity="warning" if evidence.answer else "error")
 
 
 @CAUSES.add(
@@ -35,14 +36,14 @@ def _detect_old(evidence: ExposedEvidence) -> Detections:
     evidence="the proxy is at the limit, or has refused a connection or request in the last minute",
     fix="close unused connections, or raise the limit: meshkit expose proxies {place} --set connections={value}",
 )
-def _detect_connection_limit(evidence: ExposedEvidence) -> Detections:
+def _detect_connection_limit(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     cluster = f"to.{path.key}.{path.server.datacenter}"
     for page in evidence.source.serving.values():
         limit = page.get("limits", {}).get("connections")
         if limit and (cluster in page["reached_limits"] or page["open"].get(cluster, 0) >= limit):
             unit = "connections" if path.port.protocol == "tcp" else "requests"
-            yield Detection(
+            yield Problem(
                 f"a proxy in {path.caller} has reached its limit of {limit} open {unit} to {path.address}",
                 names={"place": str(path.caller), "value": str(2 * limit)},
             )
@@ -55,12 +56,12 @@ def _detect_connection_limit(evidence: ExposedEvidence) -> Detections:
     evidence="Envoy's overload manager has acted in the last minute",
     fix="raise the limit: meshkit expose proxies {place} --set memoryLimit={value}",
 )
-def _detect_memory_limit(evidence: ExposedEvidence) -> Detections:
+def _detect_memory_limit(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         for pod, page in side.pages.items():
             if MEMORY in page.get("reached_limits", ()):
                 limit = page["limits"]["memory_bytes"]
-                yield Detection(
+                yield Problem(
                     f"a proxy in {side.place} has refused connections or requests, because Envoy has used half of "
                     f"its memory limit of {proxy_settings.format_bytes(limit)}",
                     hop=hop,
@@ -77,6 +78,6 @@ def _detect_memory_limit(evidence: ExposedEvidence) -> Detections:
     fix="find the proxy or gateway that is at a limit: meshkit check --deep",
     severity="suspected",
 )
-def _detect_closed(evidence: ExposedEvidence) -> Detections:
+def _detect_closed(evidence: ExposedEvidence) -> Problems:
     if evidence.error == CLOSED and not evidence.is_elsewhere:
-        yield Detection(f"a connection to {evidence.path.address} was closed, although the application accepts others")
+        yield Problem(f"a connection to {evidence.path.address} was closed, although the application accepts others")

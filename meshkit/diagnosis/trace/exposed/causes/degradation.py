@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Hop, Problem, Problems
+from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
-from meshkit.diagnosis.trace.exposed.evidence import SLOW_S, ExposedEvidence
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.path_restarts import PathRestart, detect_memory_kills
 from meshkit.diagnosis.trace.pod_history import list_restarts
 
@@ -26,7 +27,7 @@ CAUSES = Causes[ExposedEvidence]("service")
     fix=f"find the slow step within the application. Start with its log: {APPLICATION_LOGS}",
     severity="warning",
 )
-def _detect_slow_phase(evidence: ExposedEvidence) -> Detections:
+def _detect_slow_phase(evidence: ExposedEvidence) -> Problems:
     answer = evidence.repeated or evidence.answer
     if not answer or not evidence.succeeded:
         return
@@ -34,25 +35,25 @@ def _detect_slow_phase(evidence: ExposedEvidence) -> Detections:
     if slow:
         text = f"the application took {max(slow.values()):.1f} s to answer the proxy in {evidence.path.server}"
         fix = "find the slow step in the application's log on its host" if evidence.path.host else ""
-        yield Detection(text + evidence.describe_affected(slow, evidence.direct), fix=fix)
+        yield Problem(text + evidence.describe_affected(slow, evidence.direct), fix=fix)
     if not evidence.is_slow:
         return
     unit = "test connection" if evidence.path.port.protocol == "tcp" else "request"
     total = f"the {unit} took {answer['seconds']:.1f} s"
-    if answer.get("lookup_s", 0) > SLOW_S / 2:
+    if answer.get("lookup_s", 0) > SLOW_STEP_S:
         fix = "repair the cluster's DNS: {kubectl_all} -n kube-system describe pods -l k8s-app=kube-dns"
-        yield Detection(f"{total}, of which the DNS lookup took {answer['lookup_s']:.1f} s", hop="lookup", fix=fix)
-    elif answer.get("connect_s", 0) > SLOW_S / 2:
+        yield Problem(f"{total}, of which the DNS lookup took {answer['lookup_s']:.1f} s", hop="lookup", fix=fix)
+    elif answer.get("connect_s", 0) > SLOW_STEP_S:
         text = f"{total}, of which the connection to the proxy took {answer['connect_s']:.1f} s"
-        yield Detection(
+        yield Problem(
             text, hop="source sidecar", fix="find out why the network between the cluster's nodes loses packets"
         )
     elif all(each["error"] for each in evidence.direct.values()):
-        yield Detection(f"{total}, although a round trip between the proxies takes {evidence.rtt_s:.2f} s")
+        yield Problem(f"{total}, although a round trip between the proxies takes {evidence.rtt_s:.2f} s")
     elif not slow:
         text = f"{total}, but the application answers the proxy in {evidence.path.server} quickly"
         fix = "give the proxies more CPU. Show their settings: meshkit expose proxies {place}"
-        yield Detection(text, hop="destination sidecar", names={"place": str(evidence.path.server)}, fix=fix)
+        yield Problem(text, hop="destination sidecar", names={"place": str(evidence.path.server)}, fix=fix)
 
 
 @CAUSES.add(
@@ -64,9 +65,9 @@ def _detect_slow_phase(evidence: ExposedEvidence) -> Detections:
     "{kubectl} describe service,serviceexport {service}",
     severity="warning",
 )
-def _detect_conflict(evidence: ExposedEvidence) -> Detections:
+def _detect_conflict(evidence: ExposedEvidence) -> Problems:
     for text in evidence.path.conflicts:
-        yield Detection(f"ServiceExport {evidence.path.exposure.full_name} has a conflict: {text}")
+        yield Problem(f"ServiceExport {evidence.path.exposure.full_name} has a conflict: {text}")
 
 
 def list_path_restarts(evidence: ExposedEvidence) -> Iterator[PathRestart]:
@@ -93,7 +94,7 @@ def list_path_restarts(evidence: ExposedEvidence) -> Iterator[PathRestart]:
     fix="give the container that the evidence names more memory",
     severity="warning",
 )
-def _detect_memory_kill(evidence: ExposedEvidence) -> Detections:
+def _detect_memory_kill(evidence: ExposedEvidence) -> Problems:
     if not evidence.succeeded:
         return
     places: dict[Hop | None, str] = {hop: str(side.place) for side, hop in evidence.sides}

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_condition, get_value
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.renewal import (
     describe_time_left,
     is_broken_by_expiry,
@@ -35,7 +36,7 @@ SYMPTOMS = Causes[ExposedEvidence]("source sidecar")
 """Failures that most broken paths lead to. A trace reports them only if no other cause explains them."""
 
 
-def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
+def _find_errors(evidence: ExposedEvidence, code: str) -> Problems:
     """Yield the agents' errors with one cause. They break a path only if they keep all proxies from starting."""
     for side, hop in evidence.sides:
         errors = {task: text for page in side.pages.values() for task, text in page["errors"].items()}
@@ -43,7 +44,7 @@ def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
             if task_errors.classify(task, text) == code and (task != "jwt" or evidence.path.exposure.jwt):
                 severity: Severity = "warning" if side.ready or task in OPTIONAL_TASKS else "error"
                 rest = f"; {describe_time_left(side)}" if task == "consul" and side.ready else ""
-                yield Detection(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
+                yield Problem(f"the proxies in {side.place} report: {task}: {text}{rest}", hop=hop, severity=severity)
 
 
 @CAUSES.add(
@@ -53,11 +54,11 @@ def _find_errors(evidence: ExposedEvidence, code: str) -> Detections:
     evidence="the namespace is missing or terminating, but the exposure still names it",
     fix="create the namespace and federate again, or stop using the namespace: {removal}",
 )
-def _detect_deleted_namespace(evidence: ExposedEvidence) -> Detections:
+def _detect_deleted_namespace(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         if side.is_namespace_deleted:
             removal = format_removal(evidence.path.exposure, [side.place])
-            yield Detection(f"namespace {side.place} was deleted", hop=hop, names={"removal": removal})
+            yield Problem(f"namespace {side.place} was deleted", hop=hop, names={"removal": removal})
 
 
 @CAUSES.add(
@@ -67,15 +68,15 @@ def _detect_deleted_namespace(evidence: ExposedEvidence) -> Detections:
     evidence="the Deployment or the Service meshkit-proxy is missing, or the Deployment has 0 replicas",
     fix="restore the proxies: {restore}",
 )
-def _detect_missing(evidence: ExposedEvidence) -> Detections:
+def _detect_missing(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         if side.deployment is None:
-            yield Detection(f"{side.place} has no Deployment {PROXY}", hop=hop)
+            yield Problem(f"{side.place} has no Deployment {PROXY}", hop=hop)
         elif get_value(side.deployment, "spec.replicas") == 0:
-            yield Detection(f"Deployment {PROXY} in {side.place} has 0 replicas", hop=hop)
+            yield Problem(f"Deployment {PROXY} in {side.place} has 0 replicas", hop=hop)
         elif side.place == evidence.path.server and PROXY not in side.services:
             severity: Severity = "error" if is_through_mesh(evidence) else "warning"
-            yield Detection(f"{side.place} has no Service {PROXY}", hop="destination sidecar", severity=severity)
+            yield Problem(f"{side.place} has no Service {PROXY}", hop="destination sidecar", severity=severity)
 
 
 @CAUSES.add(
@@ -86,7 +87,7 @@ def _detect_missing(evidence: ExposedEvidence) -> Detections:
     fix="restore the token: {restore}",
     severity="warning",
 )
-def _detect_rejected_token(evidence: ExposedEvidence) -> Detections:
+def _detect_rejected_token(evidence: ExposedEvidence) -> Problems:
     return _find_errors(evidence, task_errors.TOKEN_REJECTED)
 
 
@@ -98,7 +99,7 @@ def _detect_rejected_token(evidence: ExposedEvidence) -> Detections:
     fix="check the servers, and that NetworkPolicies let the proxies reach them: meshkit status",
     severity="warning",
 )
-def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
+def _detect_consul_errors(evidence: ExposedEvidence) -> Problems:
     return _find_errors(evidence, task_errors.CONSUL_FAILED)
 
 
@@ -111,7 +112,7 @@ def _detect_consul_errors(evidence: ExposedEvidence) -> Detections:
     fix="restore the object: meshkit federate",
     severity="warning",
 )
-def _detect_missing_objects(evidence: ExposedEvidence) -> Detections:
+def _detect_missing_objects(evidence: ExposedEvidence) -> Problems:
     return _find_errors(evidence, task_errors.OBJECT_MISSING)
 
 
@@ -123,7 +124,7 @@ def _detect_missing_objects(evidence: ExposedEvidence) -> Detections:
     fix=f"read the proxies' logs: {LOGS}",
     severity="warning",
 )
-def _detect_other_errors(evidence: ExposedEvidence) -> Detections:
+def _detect_other_errors(evidence: ExposedEvidence) -> Problems:
     return _find_errors(evidence, task_errors.TASK_FAILED)
 
 
@@ -135,7 +136,7 @@ def _detect_other_errors(evidence: ExposedEvidence) -> Detections:
     fix="restore the account, and allow 10 minutes for new tokens: meshkit federate",
     severity="warning",
 )
-def _detect_rejected_account(evidence: ExposedEvidence) -> Detections:
+def _detect_rejected_account(evidence: ExposedEvidence) -> Problems:
     return _find_errors(evidence, task_errors.ACCOUNT_REJECTED)
 
 
@@ -147,11 +148,11 @@ def _detect_rejected_account(evidence: ExposedEvidence) -> Detections:
     fix=f"read Envoy's reason: {LOGS}",
     severity="suspected",
 )
-def _detect_rejected(evidence: ExposedEvidence) -> Detections:
+def _detect_rejected(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         if files := sorted({name for page in side.pages.values() if page["config"] for name in page["unapplied"]}):
             text = f"Envoy in {side.place} has not loaded these files: {', '.join(files)}"
-            yield Detection(text, hop=hop, severity="suspected" if side.ready else "error")
+            yield Problem(text, hop=hop, severity="suspected" if side.ready else "error")
 
 
 @CAUSES.add(
@@ -161,19 +162,19 @@ def _detect_rejected(evidence: ExposedEvidence) -> Detections:
     evidence="the Deployment meshkit-proxy has fewer ready pods than replicas, or a proxy reports why it has withdrawn",
     fix="read the events: {kubectl} describe replicasets,pods -l meshkit.dev/proxy=true",
 )
-def _detect_unready(evidence: ExposedEvidence) -> Detections:
+def _detect_unready(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         wanted = get_value(side.deployment, "spec.replicas") or 0
         severity: Severity = "warning" if side.ready else "error"
         for pod, reason in side.withdrawn.items():
             text = f"proxy {pod} in {side.place} has withdrawn from new calls: {reason}"
             fix = "replace the pod if it doesn't return by itself: {kubectl} delete pod {pod}"
-            yield Detection(text, hop=hop, names={"pod": pod}, severity=severity, fix=fix)
+            yield Problem(text, hop=hop, names={"pod": pod}, severity=severity, fix=fix)
         if len({*side.ready, *side.withdrawn, *side.silent}) < wanted:
             failure = get_condition(side.deployment or {}, "ReplicaFailure").get("message", "")
             reasons = sorted({failure, *(reason for pod in side.pods for reason in pod.not_ready_reasons)} - {""})
             text = "; ".join([f"{len(side.ready)} of {wanted} proxies in {side.place} are ready", *reasons])
-            yield Detection(text, hop=hop, severity=severity)
+            yield Problem(text, hop=hop, severity=severity)
 
 
 @CAUSES.add(
@@ -184,12 +185,12 @@ def _detect_unready(evidence: ExposedEvidence) -> Detections:
     fix="replace the pod: {kubectl} delete pod {pod} --now",
     severity="suspected",
 )
-def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:
+def _detect_silent_envoy(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         for pod in side.silent:
             text = f"Envoy in pod {pod} of {side.place} doesn't respond"
             severity: Severity = "warning" if side.is_bypassed(pod) else "suspected"
-            yield Detection(text, hop=hop, names={"pod": pod}, severity=severity)
+            yield Problem(text, hop=hop, names={"pod": pod}, severity=severity)
 
 
 @CAUSES.add(
@@ -199,12 +200,12 @@ def _detect_silent_envoy(evidence: ExposedEvidence) -> Detections:
     evidence="the proxy reports an end date before the time of its cluster",
     fix=f"find out why the proxy can't renew its certificate: {LOGS}",
 )
-def _detect_expired(evidence: ExposedEvidence) -> Detections:
+def _detect_expired(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         severity: Severity = "error" if is_broken_by_expiry(evidence, side) else "warning"
         for pod in list_expired(side):
             text = f"the certificate of pod {pod} in {side.place} expired at {side.pages[pod]['certificate_expires']}"
-            yield Detection(text, hop=hop, severity=severity)
+            yield Problem(text, hop=hop, severity=severity)
 
 
 @CAUSES.add(
@@ -215,15 +216,15 @@ def _detect_expired(evidence: ExposedEvidence) -> Detections:
     fix="update the proxies: {restore}",
     severity="warning",
 )
-def _detect_outdated(evidence: ExposedEvidence) -> Detections:
+def _detect_outdated(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         old = [page for page in side.serving.values() if page["config"] != side.config["digest"]]
         doubted = side.serving.values() if evidence.path.exposure.is_shared else old  # a controller may be behind
         if any(evidence.path.key not in page["imports" if hop == "source sidecar" else "exports"] for page in doubted):
             text = f"the proxies in {side.place} have no route for {evidence.path.address}"
-            yield Detection(text, hop=hop, severity="error")
+            yield Problem(text, hop=hop, severity="error")
         elif old:
-            yield Detection(f"the configuration of the proxies in {side.place} is not up to date", hop=hop)
+            yield Problem(f"the configuration of the proxies in {side.place} is not up to date", hop=hop)
 
 
 @CAUSES.add(
@@ -234,10 +235,10 @@ def _detect_outdated(evidence: ExposedEvidence) -> Detections:
     fix="replace the faulty gateway or proxy. Look for it with: meshkit check --deep",
     severity="warning",
 )
-def _detect_failing_handshakes(evidence: ExposedEvidence) -> Detections:
+def _detect_failing_handshakes(evidence: ExposedEvidence) -> Problems:
     there = evidence.path.server.datacenter
     if any(there in page.get("failing_handshakes", ()) for page in evidence.source.serving.values()):
-        yield Detection(f"some handshakes of the proxies in {evidence.path.caller} with those in {there} keep failing")
+        yield Problem(f"some handshakes of the proxies in {evidence.path.caller} with those in {there} keep failing")
 
 
 @SYMPTOMS.add(
@@ -248,10 +249,10 @@ def _detect_failing_handshakes(evidence: ExposedEvidence) -> Detections:
     fix="check that NetworkPolicies let the proxies and the mesh gateways connect, then run: meshkit check --deep",
     severity="suspected",
 )
-def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
+def _detect_unreachable(evidence: ExposedEvidence) -> Problems:
     if details := sorted({each["detail"] or "timeout" for each in evidence.reports if each["state"] == UNREACHABLE}):
         text = f"the proxies in {evidence.path.caller} get no response from {evidence.path.server}: {details[0]}"
-        yield Detection(text, fix="" if evidence.answer else "find the broken hop: {trace}")
+        yield Problem(text, fix="" if evidence.answer else "find the broken hop: {trace}")
 
 
 @SYMPTOMS.add(
@@ -263,7 +264,7 @@ def _detect_unreachable(evidence: ExposedEvidence) -> Detections:
     fix="read the application's log if a trace works, because then only some requests fail. To trace, run: {trace}",
     severity="suspected",
 )
-def _detect_failed_requests(evidence: ExposedEvidence) -> Detections:
+def _detect_failed_requests(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     found = [each for page in evidence.source.serving.values() if (each := page.get("outcomes", {}).get(path.key))]
     if not found or evidence.is_elsewhere:
@@ -272,7 +273,7 @@ def _detect_failed_requests(evidence: ExposedEvidence) -> Detections:
     if worst["failed"] >= MIN_FAILURES and worst["failed"] > MIN_SHARE * worst["requests"]:
         unit = "connections" if path.port.protocol == "tcp" else "requests"
         outcome = "got no response" if worst["unanswered"] == worst["failed"] else "failed"
-        yield Detection(
+        yield Problem(
             f"{worst['failed']} of the last {worst['requests']} {unit} from {path.caller} to {path.address} {outcome}",
             severity="suspected" if is_failing(worst) else "warning",
             fix=f"find the failed {unit} in the application's log: {APPLICATION_LOGS}" if evidence.answer else "",

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod import task_errors
 from meshkit.services.expose.pod.names import UNREACHABLE
@@ -35,7 +36,7 @@ def is_broken_by_expiry(evidence: ExposedEvidence, side: Proxies) -> bool:
     fix="bring the primary back, or recover it from a backup. Show its state: meshkit status",
     severity="warning",
 )
-def _detect_unsigned(evidence: ExposedEvidence) -> Detections:
+def _detect_unsigned(evidence: ExposedEvidence) -> Problems:
     for side, hop in evidence.sides:
         errors = (error for page in side.pages.values() for error in page["errors"].items())
         reasons = [text for task, text in errors if task_errors.classify(task, text) == task_errors.CANNOT_SIGN]
@@ -44,7 +45,7 @@ def _detect_unsigned(evidence: ExposedEvidence) -> Detections:
         name = side.place.datacenter
         is_primary = name == side.primary
         until = "" if is_primary else f" until the primary {side.primary} returns"
-        yield Detection(
+        yield Problem(
             f"{name} can't sign certificates{until}; {describe_time_left(side)} (Consul: {min(reasons)})",
             hop=hop,
             severity="error" if not side.ready or is_broken_by_expiry(evidence, side) else "warning",

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_value, kubectl
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
 from meshkit.services.expose import members
@@ -28,17 +29,17 @@ CAUSES = Causes[ExposedEvidence]("lookup")
     evidence="the namespace is not among the exposure's callers",
     fix="add the caller: {expose} --to {caller}",
 )
-def _detect_unlisted(evidence: ExposedEvidence) -> Detections:
+def _detect_unlisted(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     if not path.is_exposed and path.exposure.is_shared:
         yield _explain_unlisted_export(evidence)
     elif not path.is_exposed:
         text = f"{path.exposure.hostname} is exposed only to {', '.join(map(str, path.exposure.callers))}"
         fix = "expose the Service under a name that is free in this namespace: {expose}-mesh --to {caller}"
-        yield Detection(text, fix=fix if path.exposure.hostname in evidence.source.services else "")
+        yield Problem(text, fix=fix if path.exposure.hostname in evidence.source.services else "")
 
 
-def _explain_unlisted_export(evidence: ExposedEvidence) -> Detection:
+def _explain_unlisted_export(evidence: ExposedEvidence) -> Problem:
     exposure = evidence.path.exposure
     origin = evidence.path.origin
     command = kubectl(evidence.destination.context, exposure.namespace)
@@ -46,18 +47,18 @@ def _explain_unlisted_export(evidence: ExposedEvidence) -> Detection:
         names = ",".join((*exposure.allowed[1:], origin.namespace))
         fix = f"{command} annotate --overwrite serviceexport {exposure.service} {ALLOWED_ANNOTATION}={names}"
         text = f"ServiceExport {exposure.full_name} admits only namespace {' and '.join(exposure.allowed)}"
-        return Detection(text, fix=f"admit namespace {origin.namespace} too: {fix}")
+        return Problem(text, fix=f"admit namespace {origin.namespace} too: {fix}")
     text = f"{origin.datacenter} doesn't import {exposure.full_name}"
     if evidence.path.obstacle == "export":
         fix = f"add {origin.datacenter} to the annotation: {command} edit serviceexport {exposure.service}"
-        return Detection(f"{text}, because of the annotation {CLUSTERS_ANNOTATION}", fix=fix)
+        return Problem(f"{text}, because of the annotation {CLUSTERS_ANNOTATION}", fix=fix)
     if evidence.path.obstacle == "operator":
         fix = f"add {exposure.namespace} to exportNamespaces in mesh.yaml, then run: meshkit federate -f mesh.yaml"
-        return Detection(f"{text}, because the operator hasn't selected its namespace there", fix=fix)
+        return Problem(f"{text}, because the operator hasn't selected its namespace there", fix=fix)
     if evidence.path.obstacle == "namespace":
         fix = f"create the namespace: {{kubectl_all}} create namespace {exposure.namespace}"
-        return Detection(f"{text}, because it has no namespace {exposure.namespace}", fix=fix)
-    return Detection(f"{text} yet", fix="check the controllers: meshkit check")
+        return Problem(f"{text}, because it has no namespace {exposure.namespace}", fix=fix)
+    return Problem(f"{text} yet", fix="check the controllers: meshkit check")
 
 
 @CAUSES.add(
@@ -67,7 +68,7 @@ def _explain_unlisted_export(evidence: ExposedEvidence) -> Detection:
     evidence="the Service in the caller's namespace differs from the one that meshkit created",
     fix="restore the Service: {restore}",
 )
-def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
+def detect_wrong_import(evidence: ExposedEvidence) -> Problems:
     """Yield the reason why the imported Service doesn't lead to the proxies."""
     path = evidence.path
     name = path.exposure.import_name
@@ -77,34 +78,34 @@ def detect_wrong_import(evidence: ExposedEvidence) -> Detections:
     targets = {each["port"]: each.get("targetPort") for each in get_value(found, "spec.ports") or ()}
     is_from_chart = path.exposure.is_from_chart(path.caller)
     if found is None:
-        yield Detection(f"{path.caller} has no Service {name}", fix=HEAL if is_from_chart else "")
+        yield Problem(f"{path.caller} has no Service {name}", fix=HEAL if is_from_chart else "")
     elif is_from_chart:
         if found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
-            yield Detection(f"Service {name} in {path.caller} doesn't lead to the proxies", fix=HEAL)
+            yield Problem(f"Service {name} in {path.caller} doesn't lead to the proxies", fix=HEAL)
     elif not is_own(found):
         fix = "rename or delete that Service, then run: {restore}"
-        yield Detection(f"meshkit did not create Service {name} in {path.caller}", fix=fix)
+        yield Problem(f"meshkit did not create Service {name} in {path.caller}", fix=fix)
     elif found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
         fix = f"re-create the Service: {{kubectl}} delete service {name} && {{restore}}"
-        yield Detection(f"the selector or a port of Service {name} in {path.caller} was changed", fix=fix)
+        yield Problem(f"the selector or a port of Service {name} in {path.caller} was changed", fix=fix)
     elif path.exposure.member and not path.exposure.is_shared:
         yield from _detect_wrong_record(evidence, found["spec"]["clusterIP"])
 
 
-def _detect_wrong_record(evidence: ExposedEvidence, address: str) -> Detections:
+def _detect_wrong_record(evidence: ExposedEvidence, address: str) -> Problems:
     path = evidence.path
     exposure = path.exposure
     records = evidence.source.records.get(exposure.name)
     found = evidence.source.services.get(exposure.hostname)
     if found is None:
-        yield Detection(f"{path.caller} has no Service {exposure.hostname}")
+        yield Problem(f"{path.caller} has no Service {exposure.hostname}")
     elif not is_own(found) or found["spec"].get("selector"):
         fix = "rename that Service, or else end the exposure: meshkit expose delete {name} --to {caller}"
-        yield Detection(
+        yield Problem(
             f"another Service has replaced the imported Service {exposure.hostname} in {path.caller}", fix=fix
         )
     elif records is not None and records.get(exposure.member) != address:
-        yield Detection(f"the EndpointSlice of Service {exposure.hostname} in {path.caller} is missing or outdated")
+        yield Problem(f"the EndpointSlice of Service {exposure.hostname} in {path.caller} is missing or outdated")
 
 
 @CAUSES.add(
@@ -115,22 +116,22 @@ def _detect_wrong_record(evidence: ExposedEvidence, address: str) -> Detections:
     fix="update the members: {restore}",
     severity="warning",
 )
-def _detect_outdated_members(evidence: ExposedEvidence) -> Detections:
+def _detect_outdated_members(evidence: ExposedEvidence) -> Problems:
     exposure = evidence.path.exposure
     if exposure.is_shared:
         return
     service = evidence.destination.services.get(exposure.service)
     if service and not evidence.path.host and is_headless(service) != exposure.headless:
         text = f"Service {exposure.service} in {evidence.path.server} {members.describe_change(exposure)}"
-        yield Detection(
+        yield Problem(
             text, fix="restore the Service, or delete the exposure and create it again: meshkit expose delete {name}"
         )
     if (current := evidence.destination.members.get(exposure.name)) is None:
         return
     if missing := members.sort({*current} - {*exposure.hostnames}):
-        yield Detection(f"these members of {exposure.hostname} are not exposed: {members.describe(missing)}")
+        yield Problem(f"these members of {exposure.hostname} are not exposed: {members.describe(missing)}")
     if gone := members.sort({*exposure.hostnames} - {*current}):
-        yield Detection(f"these exposed members of {exposure.hostname} don't exist: {members.describe(gone)}")
+        yield Problem(f"these exposed members of {exposure.hostname} don't exist: {members.describe(gone)}")
 
 
 @CAUSES.add(
@@ -141,7 +142,7 @@ def _detect_outdated_members(evidence: ExposedEvidence) -> Detections:
     fix="restore the Service's old number. Or change the callers to the new number, and then run: {expose} {ports}",
     severity="warning",
 )
-def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
+def _detect_changed_port(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     exposure = path.exposure
     service = evidence.destination.services.get(exposure.service)
@@ -155,7 +156,7 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
             f"Service {exposure.service} in {path.server} has port {numbers[path.port.name]}, "
             f"but callers must use {path.address}"
         )
-        yield Detection(text, names={"ports": options})
+        yield Problem(text, names={"ports": options})
 
 
 @CAUSES.add(
@@ -166,16 +167,16 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Detections:
     fix="check the cluster's DNS and kube-proxy: {kubectl_all} -n kube-system get pods",
     severity="suspected",
 )
-def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
+def _detect_dead_import(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     reported = (page.get("name_failures", {}).get(path.key) for page in evidence.source.serving.values())
     failure = next((each for each in reported if each), CONNECTED)
     if failure.startswith(NOT_ADMITTED):
         fix = "check the network between the nodes, or restore the proxies' NetworkPolicy: {restore}"
-        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {failure}", fix=fix)
+        yield Problem(f"a pod in {path.caller} can't connect to {path.address}: {failure}", fix=fix)
     elif (result := evidence.entrance or failure) != CONNECTED:
         fix = REPAIR_ZONE if path.exposure.is_shared and "name" in result.lower() else ""
-        yield Detection(f"a pod in {path.caller} can't connect to {path.address}: {result}", fix=fix)
+        yield Problem(f"a pod in {path.caller} can't connect to {path.address}: {result}", fix=fix)
 
 
 @CAUSES.add(
@@ -187,11 +188,11 @@ def _detect_dead_import(evidence: ExposedEvidence) -> Detections:
     "{kubectl_origin} describe networkpolicies",
     severity="warning",
 )
-def _detect_egress(evidence: ExposedEvidence) -> Detections:
+def _detect_egress(evidence: ExposedEvidence) -> Problems:
     if evidence.blocking:
         client = evidence.path.workload or "any pod"
         fix = ALLOW_SHARED if evidence.path.exposure.is_shared else ""
-        yield Detection(
+        yield Problem(
             f"no rule of NetworkPolicy {', '.join(evidence.blocking)} lets {client} connect to port "
             f"{evidence.path.port.proxy_port} of pods with the label meshkit.dev/proxy=true",
             fix=fix,
@@ -205,9 +206,9 @@ def _detect_egress(evidence: ExposedEvidence) -> Detections:
     evidence="the proxies report the state drained",
     fix="when the datacenter can take requests again, run: meshkit undrain {destination_dc} {name}",
 )
-def _detect_drained(evidence: ExposedEvidence) -> Detections:
+def _detect_drained(evidence: ExposedEvidence) -> Problems:
     if DRAINED in evidence.states:
-        yield Detection(f"{evidence.path.server.datacenter} is drained for {evidence.path.exposure.hostname}")
+        yield Problem(f"{evidence.path.server.datacenter} is drained for {evidence.path.exposure.hostname}")
 
 
 @CAUSES.add(
@@ -218,7 +219,7 @@ def _detect_drained(evidence: ExposedEvidence) -> Detections:
     fix="trace the path that the requests take: meshkit trace {caller} {other}",
     severity="note",
 )
-def _detect_elsewhere(evidence: ExposedEvidence) -> Detections:
+def _detect_elsewhere(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
     others = [name for name in evidence.receivers if name != path.server.datacenter]
     if not others or not evidence.answer:
@@ -227,9 +228,9 @@ def _detect_elsewhere(evidence: ExposedEvidence) -> Detections:
     names = {"other": f"{others[0]}/{path.home.namespace}/{path.address}"}
     if evidence.is_elsewhere and not evidence.succeeded:
         reason = evidence.error or f"HTTP status {evidence.answer['status']}"
-        yield Detection(f"{text}, and the request failed: {reason}", names=names, severity="suspected")
+        yield Problem(f"{text}, and the request failed: {reason}", names=names, severity="suspected")
     else:
-        yield Detection(text, names=names)
+        yield Problem(text, names=names)
 
 
 @CAUSES.add(
@@ -240,17 +241,17 @@ def _detect_elsewhere(evidence: ExposedEvidence) -> Detections:
     evidence="the catalog entry is missing, or its address is not that of the Service meshkit-proxy",
     fix="register the proxies again: {restore}",
 )
-def _detect_unregistered(evidence: ExposedEvidence) -> Detections:
+def _detect_unregistered(evidence: ExposedEvidence) -> Problems:
     side = evidence.destination
     name = get_identity(evidence.path.server)
     if not evidence.path.crosses or side.instances is None or PROXY not in side.services:
         return
     address = get_value(side.services[PROXY], "spec.clusterIP")
     if not side.instances:
-        yield Detection(f"{name} is not in the Consul catalog of {side.place.datacenter}")
+        yield Problem(f"{name} is not in the Consul catalog of {side.place.datacenter}")
     elif all((each.address, each.port) != (address, MESH_PORT) for each in side.instances):
         old = f"{side.instances[0].address}:{side.instances[0].port}"
-        yield Detection(f"{name} is registered at {old}, but Service {PROXY} has {address}:{MESH_PORT}")
+        yield Problem(f"{name} is registered at {old}, but Service {PROXY} has {address}:{MESH_PORT}")
 
 
 @CAUSES.add(
@@ -261,13 +262,13 @@ def _detect_unregistered(evidence: ExposedEvidence) -> Detections:
     evidence="the gateway's Envoy has no endpoint with the address that the catalog has for the proxies",
     fix="register the proxies again, and restart the gateway's pods only if the route is still missing: {restore}",
 )
-def _detect_missing_route(evidence: ExposedEvidence) -> Detections:
+def _detect_missing_route(evidence: ExposedEvidence) -> Problems:
     side = evidence.destination
     if not evidence.path.crosses or not side.instances:
         return
     registered = {(each.address, each.port) for each in side.instances}
     pods = sorted(pod for pod, endpoints in evidence.gateways.items() if registered.isdisjoint(endpoints))
     if pods:
-        yield Detection(
+        yield Problem(
             f"the Consul catalog has the proxies of {side.place}, but gateway pod {', '.join(pods)} has no route there"
         )

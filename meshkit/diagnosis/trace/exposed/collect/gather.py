@@ -10,6 +10,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.exposure import Exposure
+from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.evidence import SERVER_ERROR, DataSource
 from meshkit.diagnosis.trace.exposed import egress, summary
@@ -22,7 +23,6 @@ from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.evidence import REQUEST, ExposedEvidence, ExposedPath
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.mesh.causes.network import MAX_RTT_S
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.diagnosis.trace.result import Diagnosis
@@ -300,7 +300,7 @@ def _trace_mesh(context: Context, found: Paths) -> Paths:
 def _needs_mesh_trace(evidence: ExposedEvidence) -> bool:
     findings = find_causes(evidence)
     is_slow = any((each.code, each.hop) == (SLOW, "destination sidecar") for each in findings)
-    return is_slow or evidence.rtt_s > MAX_RTT_S or any(each.code in NEED_MESH_TRACE for each in findings)
+    return is_slow or evidence.rtt_s > SLOW_ROUND_TRIP_S or any(each.code in NEED_MESH_TRACE for each in findings)
 
 
 def _add(

@@ -6,18 +6,12 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import partial
 
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
 from meshkit.base.protocols.headers import override
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.exposed.collect import namespaces
-from meshkit.diagnosis.trace.exposed.evidence import (
-    ROUND_TRIPS,
-    SLOW_S,
-    ExposedEvidence,
-    ExposedPath,
-    Proxies,
-    has_failed,
-)
+from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, ExposedPath, Proxies, has_failed
 from meshkit.diagnosis.trace.headers import Headers
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, encode_path
 from meshkit.mesh.federation.context import Context
@@ -77,14 +71,14 @@ def may_hide_delay(evidence: ExposedEvidence) -> bool:
     answer = evidence.answer
     if not answer or not evidence.succeeded or evidence.is_elsewhere or evidence.path.port.protocol != "tcp":
         return False
-    return bool(answer["status"] and answer["call_s"] > SLOW_S + LISTEN_S + ROUND_TRIPS * answer["seconds"])
+    return bool(answer["status"] and answer["call_s"] > SLOW_RESPONSE_S + LISTEN_S + ROUND_TRIPS * answer["seconds"])
 
 
 def measure_import(context: Context, evidence: ExposedEvidence, request: Request) -> Json:
     """Call the imported Service, and return the times of the lookup and the connection too."""
     path = evidence.path
     answer = send(context, evidence.source, path, request, [path.address])[path.address]
-    if path.port.protocol == "tcp" and evidence.is_slow and answer["seconds"] <= SLOW_S:
+    if path.port.protocol == "tcp" and evidence.is_slow and answer["seconds"] <= SLOW_RESPONSE_S:
         # The proxy accepts a connection at once, so only the agent's tunnel times the path to a silent server.
         return answer | call_import(context, evidence, request)
     return answer
@@ -94,7 +88,7 @@ def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> 
     """Call each address of the application from the destination's proxy. A delay counts only if it occurs twice."""
     call = partial(send, context, evidence.destination, evidence.path, request)
     answers = call(evidence.application.addresses)
-    slow = [at for at, each in answers.items() if each["seconds"] > SLOW_S and not has_failed(each)]
+    slow = [at for at, each in answers.items() if each["seconds"] > SLOW_RESPONSE_S and not has_failed(each)]
     return answers | call(slow) if slow and not evidence.is_slow else answers
 
 

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from statistics import median
 
 from meshkit.base.model.clocks import is_skewed
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy_proxy import ProxyCertificate
@@ -46,18 +46,18 @@ def get_time(evidence: Evidence) -> datetime:
     "{kubectl_all} get nodes",
     severity="warning",
 )
-def _detect_skew(evidence: Evidence) -> Detections:
+def _detect_skew(evidence: Evidence) -> Problems:
     delay = get_local_delay(evidence)
     if delay:
         text = f"the clock of this machine is {_format_skew(-delay, 'the clocks of the clusters')}"
-        yield Detection(text, fix="synchronize the clock of this machine with NTP")
+        yield Problem(text, fix="synchronize the clock of this machine with NTP")
         return
     wrong: set[str] = set()
     for side in evidence.sides:
         if side.skew_s is not None and is_skewed(side.skew_s):
             wrong.add(side.datacenter)
             text = f"the clock of {side.datacenter} is {_format_skew(side.skew_s, 'this machine')}"
-            yield Detection(text, side.datacenter)
+            yield Problem(text, side.datacenter)
     for proxy, side, hop in envoys(evidence):
         skew = proxy.skew_s
         if skew is not None and is_skewed(skew) and side.datacenter not in wrong:
@@ -66,7 +66,7 @@ def _detect_skew(evidence: Evidence) -> Detections:
             if rejected:
                 text += f", so the Envoy rejects the certificate of {rejected.service}"
             severity: Severity | None = "error" if rejected else None
-            yield Detection(text, side.datacenter, hop, severity=severity)
+            yield Problem(text, side.datacenter, hop, severity=severity)
 
 
 def _format_skew(skew_s: float, reference: str) -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Finding
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes, Finding
 from meshkit.diagnosis.trace.mesh import measurement_keys, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.config_entries import INTENTIONS
@@ -43,7 +44,7 @@ def explains(evidence: Evidence, finding: Finding) -> bool:
     "{server_logs} | grep -i replicat",
     severity="suspected",
 )
-def _detect_difference(evidence: Evidence) -> Detections:
+def _detect_difference(evidence: Evidence) -> Problems:
     """Report differences as suspected causes only if the network works, because replication needs it too."""
     secondary = evidence.destination if evidence.source.primary else evidence.source
     connections = (evidence.measurements.get(name) for name in measurement_keys.BOTH_DIRECTIONS)
@@ -55,6 +56,6 @@ def _detect_difference(evidence: Evidence) -> Detections:
             continue  # intention_not_replicated reports it
         text = f"{kind} {name} {difference}{problem}"
         if can_explain:
-            yield Detection(text, secondary.datacenter)
+            yield Problem(text, secondary.datacenter)
         else:
-            yield Detection(text, secondary.datacenter, "control plane", severity="warning")
+            yield Problem(text, secondary.datacenter, "control plane", severity="warning")

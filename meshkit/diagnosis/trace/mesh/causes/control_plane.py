@@ -5,7 +5,8 @@ Existing connections may still work.
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
 
 CAUSES = Causes[Evidence]("control plane")
@@ -24,11 +25,11 @@ def _get_reason(evidence: Evidence, name: str, datacenter: str) -> str:
     fix="check your VPN, credentials and kubeconfig: {kubectl_all} get nodes",
     severity="note",
 )
-def _detect_unreachable_cluster(evidence: Evidence) -> Detections:
+def _detect_unreachable_cluster(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         if not side.reachable:
             text = f"can't reach the API server of {side.datacenter}"
-            yield Detection(text + _get_reason(evidence, API_SERVER, side.datacenter), side.datacenter)
+            yield Problem(text + _get_reason(evidence, API_SERVER, side.datacenter), side.datacenter)
 
 
 @CAUSES.add(
@@ -40,10 +41,10 @@ def _detect_unreachable_cluster(evidence: Evidence) -> Detections:
     "{kubectl} logs -l component=server --prefix --tail 50",
     severity="suspected",
 )
-def _detect_no_leader(evidence: Evidence) -> Detections:
+def _detect_no_leader(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         if side.consul and not side.consul.leader and not evidence.find_error(LEADER, side.datacenter):
-            yield Detection(f"the Consul servers in {side.datacenter} have no leader", side.datacenter)
+            yield Problem(f"the Consul servers in {side.datacenter} have no leader", side.datacenter)
 
 
 @CAUSES.add(
@@ -54,11 +55,11 @@ def _detect_no_leader(evidence: Evidence) -> Detections:
     fix="check that the servers are running: {kubectl} describe statefulsets,pods -l component=server",
     severity="warning",
 )
-def _detect_unreachable_servers(evidence: Evidence) -> Detections:
+def _detect_unreachable_servers(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         if side.reachable and side.consul is None:
             text = f"can't reach a Consul server in {side.datacenter}"
-            yield Detection(text + _get_reason(evidence, CONSUL, side.datacenter), side.datacenter)
+            yield Problem(text + _get_reason(evidence, CONSUL, side.datacenter), side.datacenter)
 
 
 @CAUSES.add(
@@ -69,14 +70,14 @@ def _detect_unreachable_servers(evidence: Evidence) -> Detections:
     fix="create the token again: meshkit federate",
     severity="warning",
 )
-def _detect_unknown_token(evidence: Evidence) -> Detections:
+def _detect_unknown_token(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         has_replication_problem = side.consul is not None and bool(side.consul.replication)
         for name in side.unknown_tokens:
             if name == "replication" and has_replication_problem:
                 continue  # replication_stopped reports it
             text = f"the Consul servers in {side.datacenter} don't recognize the {name} token"
-            yield Detection(text, side.datacenter)
+            yield Problem(text, side.datacenter)
 
 
 @CAUSES.add(
@@ -88,10 +89,10 @@ def _detect_unknown_token(evidence: Evidence) -> Detections:
     "{server_logs} | grep -i replicat",
     severity="warning",
 )
-def _detect_replication_problem(evidence: Evidence) -> Detections:
+def _detect_replication_problem(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         if side.consul and side.consul.replication:
-            yield Detection(f"{side.datacenter}: {side.consul.replication}", side.datacenter)
+            yield Problem(f"{side.datacenter}: {side.consul.replication}", side.datacenter)
 
 
 @CAUSES.add(
@@ -103,7 +104,7 @@ def _detect_replication_problem(evidence: Evidence) -> Detections:
     "or within 15 minutes after a node failure. Check the servers with: meshkit status",
     severity="warning",
 )
-def _detect_failed_members(evidence: Evidence) -> Detections:
+def _detect_failed_members(evidence: Evidence) -> Problems:
     lost = set()
     for side in evidence.sides:
         lost |= {f"{pod}.{side.datacenter}" for node in side.lost_nodes for pod in node.pods}
@@ -111,7 +112,7 @@ def _detect_failed_members(evidence: Evidence) -> Detections:
         members = side.consul.wan if side.consul else {}
         failed = sorted(name for name, status in members.items() if status == "failed" and name not in lost)
         if failed:
-            yield Detection(f"{side.datacenter} marks {', '.join(failed)} as failed", side.datacenter)
+            yield Problem(f"{side.datacenter} marks {', '.join(failed)} as failed", side.datacenter)
 
 
 @CAUSES.add(
@@ -122,9 +123,9 @@ def _detect_failed_members(evidence: Evidence) -> Detections:
     fix="find the failing connection between the datacenters: meshkit check",
     severity="warning",
 )
-def _detect_no_answer_across(evidence: Evidence) -> Detections:
+def _detect_no_answer_across(evidence: Evidence) -> Problems:
     view = evidence.source.consul
     if view and view.peers is None and evidence.route.crosses:
         here = evidence.source.datacenter
         there = evidence.destination.datacenter
-        yield Detection(f"the Consul servers in {here} get no response from the Consul servers in {there}", here)
+        yield Problem(f"the Consul servers in {here} get no response from the Consul servers in {there}", here)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
-from meshkit.diagnosis.trace.mesh.causes.service import SLOW_S
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.timeouts import format_seconds
 
@@ -38,19 +38,19 @@ def _list_delays(evidence: Evidence) -> Iterator[tuple[Hop, float]]:
     fix="give the Envoy more CPU. Show its resources with: {describe_pod}",
     severity="warning",
 )
-def _detect_slow_envoy(evidence: Evidence) -> Detections:
+def _detect_slow_envoy(evidence: Evidence) -> Problems:
     request = evidence.request
     network = evidence.measurements.get(measurement_keys.FORWARD)
     has_loss = network is not None and network.resent > 0  # a resent packet delays a handshake too
-    if not request or not evidence.succeeded or request.took_s <= SLOW_S or has_loss:
+    if not request or not evidence.succeeded or request.took_s <= SLOW_RESPONSE_S or has_loss:
         return
     for hop, seconds in _list_delays(evidence):
-        if seconds > SLOW_S / 2:
+        if seconds > SLOW_STEP_S:
             side = evidence.source if hop == "source gateway" else evidence.destination
             text = (
                 f"the response took {request.took_s:.1f} s, and the {hop} adds {format_seconds(seconds)} to handshakes"
             )
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -62,13 +62,13 @@ def _detect_slow_envoy(evidence: Evidence) -> Detections:
     fix="find the slow step between the cluster's DNS and Consul: meshkit dns status",
     severity="warning",
 )
-def _detect_slow_lookup(evidence: Evidence) -> Detections:
+def _detect_slow_lookup(evidence: Evidence) -> Problems:
     lookup = evidence.measurements.get(measurement_keys.DNS)
-    if not (evidence.by_name and lookup and lookup.ok and lookup.total_s and lookup.total_s > SLOW_S):
+    if not (evidence.by_name and lookup and lookup.ok and lookup.total_s and lookup.total_s > SLOW_RESPONSE_S):
         return
     text = f"the lookup took {format_seconds(lookup.total_s)}"
     fix = ""
     if (other := evidence.measurements.get(measurement_keys.CLUSTER_DNS)) and other.total_s:
         text += f", and the lookup of a cluster name took {format_seconds(other.total_s)}"
-        fix = "give the cluster's DNS more replicas" if other.total_s > SLOW_S else ""
-    yield Detection(text, evidence.source.datacenter, fix=fix)
+        fix = "give the cluster's DNS more replicas" if other.total_s > SLOW_RESPONSE_S else ""
+    yield Problem(text, evidence.source.datacenter, fix=fix)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import request_progress
 from meshkit.diagnosis.trace.mesh.evidence import ChainTarget, Evidence
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
@@ -21,7 +22,7 @@ CAUSES = Causes[Evidence]("lookup")
     fix="find out why {destination} is unavailable in {destination_dc}: meshkit check",
     severity="warning",
 )
-def _detect_active(evidence: Evidence) -> Detections:
+def _detect_active(evidence: Evidence) -> Problems:
     """Report a failover if a target other than the first one gets the requests."""
     targets = request_progress.get_failover_targets(evidence)
     proxy = evidence.source.sidecar
@@ -29,7 +30,7 @@ def _detect_active(evidence: Evidence) -> Detections:
     if proxy and evidence.succeeded and 0 < used < len(targets):
         first, other = (f"{target.datacenter}/{target.service}" for target in (targets[0], targets[used]))
         why = _explain(targets[0], request_progress.find_failover_clusters(proxy, evidence)[0])
-        yield Detection(f"requests for {first} go to {other}, because {why}", evidence.source.datacenter)
+        yield Problem(f"requests for {first} go to {other}, because {why}", evidence.source.datacenter)
 
 
 def _explain(target: ChainTarget, cluster: EnvoyCluster) -> str:
@@ -53,7 +54,7 @@ def _explain(target: ChainTarget, cluster: EnvoyCluster) -> str:
     "meshkit failover {destination} --to nearest",
     severity="warning",
 )
-def _detect_missing(evidence: Evidence) -> Detections:
+def _detect_missing(evidence: Evidence) -> Problems:
     """Report failover targets without healthy instances if another target works."""
     targets = request_progress.get_failover_targets(evidence)
     if not any(target.passing for target in targets):
@@ -61,7 +62,7 @@ def _detect_missing(evidence: Evidence) -> Detections:
     for target in targets:
         if target.failover and target.passing == 0:
             text = f"the failover target {target.datacenter}/{target.service} has no healthy instance"
-            yield Detection(text, target.datacenter)
+            yield Problem(text, target.datacenter)
 
 
 @CAUSES.add(
@@ -72,10 +73,10 @@ def _detect_missing(evidence: Evidence) -> Detections:
     fix="allow the requests: meshkit allow {source} {destination}",
     severity="warning",
 )
-def _detect_denied(evidence: Evidence) -> Detections:
+def _detect_denied(evidence: Evidence) -> Problems:
     """Report failover targets with another service name, to which no intention allows requests."""
     for target in request_progress.get_failover_targets(evidence):
         if target.failover and target.service != evidence.route.destination.service and not target.allowed:
             source = evidence.route.source.service
             text = f"no intention allows {source} to connect to the failover target {target.service}"
-            yield Detection(text, target.datacenter, names={"destination": target.service})
+            yield Problem(text, target.datacenter, names={"destination": target.service})

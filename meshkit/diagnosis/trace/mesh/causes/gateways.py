@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import FEDERATION_STATES, GATEWAYS, Evidence, Measurement, PathEnd
@@ -53,7 +53,7 @@ def has_wrong_address(evidence: Evidence) -> bool:
     evidence="the gateway's Deployment has no ready pod",
     fix="find out why pods are missing or not ready: {kubectl} describe deployments,pods -l component=mesh-gateway",
 )
-def _detect_down(evidence: Evidence) -> Detections:
+def _detect_down(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         if is_up(side) or (evidence.succeeded and side.gateway is not None):
             continue  # pods on a NotReady node are marked not ready but may still serve traffic
@@ -66,7 +66,7 @@ def _detect_down(evidence: Evidence) -> Detections:
             "restore a missing Deployment with meshkit federate, or scale it up: {kubectl} scale deployment "
             "consul-mesh-gateway --replicas=1"
         )
-        yield Detection(text, side.datacenter, hop, fix="" if desired else scale)
+        yield Problem(text, side.datacenter, hop, fix="" if desired else scale)
 
 
 @CAUSES.add(
@@ -78,7 +78,7 @@ def _detect_down(evidence: Evidence) -> Detections:
     fix="check with meshkit check whether all datacenters reach the primary datacenter. Then check in the gateway's "
     "log whether it was registered: {kubectl} logs -l component=mesh-gateway --all-containers --tail 50",
 )
-def _detect_unknown(evidence: Evidence) -> Detections:
+def _detect_unknown(evidence: Evidence) -> Problems:
     view = evidence.source.consul
     here = evidence.source.datacenter
     there = evidence.destination.datacenter
@@ -87,10 +87,10 @@ def _detect_unknown(evidence: Evidence) -> Detections:
     if not evidence.find_error(FEDERATION_STATES, here) and not view.gateways.get(there):
         text = f"Consul in {here} has no address for the mesh gateway of {there}"
         names = {"kubectl": kubectl(evidence.destination.context, evidence.destination.namespace)}
-        yield Detection(text, here, "source gateway", names)
+        yield Problem(text, here, "source gateway", names)
     uses_own = components.find_gateway_mode(evidence) != "remote"
     if uses_own and not evidence.find_error(GATEWAYS, here) and not view.lan_gateways:
-        yield Detection(f"the Consul catalog in {here} contains no mesh gateway", here, "source gateway")
+        yield Problem(f"the Consul catalog in {here} contains no mesh gateway", here, "source gateway")
 
 
 @CAUSES.add(
@@ -101,13 +101,13 @@ def _detect_unknown(evidence: Evidence) -> Detections:
     fix="fix the problem that the health check reports. Show the pods with: "
     "{kubectl} describe pods -l component=mesh-gateway",
 )
-def _detect_critical(evidence: Evidence) -> Detections:
+def _detect_critical(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         if side.consul and side.consul.gateways_critical:
             check = side.consul.gateways_critical[0]
             output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
             text = f"all mesh gateways of {side.datacenter} fail the health check {check.name}{output}"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -118,7 +118,7 @@ def _detect_critical(evidence: Evidence) -> Detections:
     evidence="the address in the federation states differs from the gateway's Service",
     fix="register the current address: meshkit federate",
 )
-def _detect_wrong_address(evidence: Evidence) -> Detections:
+def _detect_wrong_address(evidence: Evidence) -> Problems:
     """Report gateways that are registered at a wrong address.
 
     The path depends only on the address of the destination's gateway. Consul servers use the addresses of both
@@ -136,7 +136,7 @@ def _detect_wrong_address(evidence: Evidence) -> Detections:
                 f"address is {real[0]}:{real[1]}"
             )
             severity: Severity | None = None if here is evidence.source else "warning"
-            yield Detection(text, there.datacenter, "network", severity=severity)
+            yield Problem(text, there.datacenter, "network", severity=severity)
 
 
 def _can_connect(evidence: Evidence, here: PathEnd) -> bool:
@@ -159,14 +159,14 @@ def _can_connect(evidence: Evidence, here: PathEnd) -> bool:
     "{kubectl} describe service meshkit-mesh-gateway",
     severity="warning",
 )
-def _detect_no_address(evidence: Evidence) -> Detections:
+def _detect_no_address(evidence: Evidence) -> Problems:
     if not evidence.route.crosses:
         return
     for side in (evidence.source, evidence.destination):
         if side.gateway_lacks_address:
             text = f"the public Service of the mesh gateway in {side.datacenter} is missing or has no address"
             is_cause = side is evidence.destination and not evidence.succeeded
-            yield Detection(text, side.datacenter, "network", severity="suspected" if is_cause else "warning")
+            yield Problem(text, side.datacenter, "network", severity="suspected" if is_cause else "warning")
 
 
 @CAUSES.add(
@@ -177,7 +177,7 @@ def _detect_no_address(evidence: Evidence) -> Detections:
     evidence="the gateway's LAN address in the catalog belongs neither to its Service nor to its pods",
     fix="restart the gateway so that it registers again: {kubectl} rollout restart deployment consul-mesh-gateway",
 )
-def _detect_wrong_local_address(evidence: Evidence) -> Detections:
+def _detect_wrong_local_address(evidence: Evidence) -> Problems:
     side = evidence.source
     known = side.consul.lan_gateways if side.consul and evidence.route.crosses else ()
     pods = {pod.address for pod in side.gateway_pods}
@@ -188,7 +188,7 @@ def _detect_wrong_local_address(evidence: Evidence) -> Detections:
         text = (
             f"sidecars in {side.datacenter} connect to their gateway at {wrong[0]}, which is not the gateway's address"
         )
-        yield Detection(text, side.datacenter, "source gateway")
+        yield Problem(text, side.datacenter, "source gateway")
 
 
 @CAUSES.add(
@@ -198,12 +198,12 @@ def _detect_wrong_local_address(evidence: Evidence) -> Detections:
     evidence="the Service's selector differs from the labels of the gateway's pods",
     fix="restore the selector of Service {service}: meshkit federate",
 )
-def _detect_wrong_selector(evidence: Evidence) -> Detections:
+def _detect_wrong_selector(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         if side.mismatched_services:
             name = side.mismatched_services[0]
             text = f"the selector of Service {name} in {side.datacenter} matches no mesh gateway pod"
-            yield Detection(text, side.datacenter, hop, {"service": name})
+            yield Problem(text, side.datacenter, hop, {"service": name})
 
 
 @CAUSES.add(
@@ -214,7 +214,7 @@ def _detect_wrong_selector(evidence: Evidence) -> Detections:
     evidence="connections from the probe's pod to the gateway's pod succeed, but connections to the Service fail",
     fix="check that kube-proxy or its replacement runs on all nodes: {kubectl_all} -n kube-system get pods -o wide",
 )
-def _detect_dead_service(evidence: Evidence) -> Detections:
+def _detect_dead_service(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         by_service, by_pod = get_local_connections(evidence, side)
         is_dead = by_service and by_pod and by_pod.ok and by_service.reason in NOT_CONNECTED
@@ -223,7 +223,7 @@ def _detect_dead_service(evidence: Evidence) -> Detections:
                 f"connections in {side.datacenter} to the mesh gateway's pod succeed, but connections to "
                 f"the gateway's Service fail: {by_service.reason}"
             )
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -235,14 +235,14 @@ def _detect_dead_service(evidence: Evidence) -> Detections:
     fix="check that the gateway receives federation states from Consul: "
     "{kubectl} logs -l component=mesh-gateway --all-containers --tail 50",
 )
-def _detect_no_route(evidence: Evidence) -> Detections:
+def _detect_no_route(evidence: Evidence) -> Problems:
     proxy = evidence.source.gateway
     here = evidence.source.datacenter
     there = evidence.destination.datacenter
     if not (proxy and proxy.configured and evidence.route.crosses):
         return
     if request_progress.find_datacenter_cluster(proxy, there) is None:
-        yield Detection(f"the mesh gateway of {here} has no Envoy cluster for {there}", here)
+        yield Problem(f"the mesh gateway of {here} has no Envoy cluster for {there}", here)
 
 
 @CAUSES.add(
@@ -253,7 +253,7 @@ def _detect_no_route(evidence: Evidence) -> Detections:
     fix="check that the gateway is connected to Consul and its token may read the service: "
     "{kubectl} logs -l component=mesh-gateway --all-containers --tail 50",
 )
-def _detect_unknown_service(evidence: Evidence) -> Detections:
+def _detect_unknown_service(evidence: Evidence) -> Problems:
     proxy = evidence.destination.gateway
     there = evidence.route.destination
     view = evidence.destination.consul
@@ -264,7 +264,7 @@ def _detect_unknown_service(evidence: Evidence) -> Detections:
     is_ejected = cluster is not None and any("outlier" in reason for _, _, reason in cluster.endpoints)
     if has_healthy_sidecar and not is_ejected and (cluster is None or not cluster.healthy):
         missing = "healthy endpoint" if cluster else "cluster"
-        yield Detection(
+        yield Problem(
             f"the mesh gateway of {there.datacenter} has no {missing} for {there.service}, which has a healthy sidecar"
         )
 
@@ -277,11 +277,11 @@ def _detect_unknown_service(evidence: Evidence) -> Detections:
     fix="check that both datacenters belong to the same federation and trust domain: meshkit check",
     severity="suspected",
 )
-def _detect_unknown_sni(evidence: Evidence) -> Detections:
+def _detect_unknown_sni(evidence: Evidence) -> Problems:
     for proxy, side, hop in envoys(evidence):
         if "gateway" in hop and any("no_filter_chain_match" in name for name in proxy.counters):
             text = f"{proxy.id} in {side.datacenter} dropped a connection because no filter chain matches its SNI"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -293,13 +293,13 @@ def _detect_unknown_sni(evidence: Evidence) -> Detections:
     "{kubectl} get pods -l component=mesh-gateway -o wide",
     severity="suspected",
 )
-def _detect_unresponsive_pod(evidence: Evidence) -> Detections:
+def _detect_unresponsive_pod(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         prefix = measurement_keys.SOURCE_POD if side is evidence.source else measurement_keys.DESTINATION_POD
         for address, found in components.find_unresponsive_pods(evidence, prefix).items():
             text = f"TLS handshakes with the gateway pod at {address} fail: {found.reason}"
             severity: Severity | None = "warning" if evidence.succeeded else None
-            yield Detection(text, side.datacenter, hop, names={"address": address}, severity=severity)
+            yield Problem(text, side.datacenter, hop, names={"address": address}, severity=severity)
 
 
 @CAUSES.add(
@@ -310,8 +310,8 @@ def _detect_unresponsive_pod(evidence: Evidence) -> Detections:
     fix="find out why pods are missing or not ready: {kubectl} describe deployments,pods -l component=mesh-gateway",
     severity="warning",
 )
-def _detect_degraded(evidence: Evidence) -> Detections:
+def _detect_degraded(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
         if side.gateway_ready and side.gateway_desired and side.gateway_ready < side.gateway_desired:
             text = f"mesh gateway of {side.datacenter}: {side.gateway_ready} of {side.gateway_desired} pods are ready"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import timedelta
 
-from meshkit.diagnosis.trace.cause import Causes, Detections
+from meshkit.base.model.problems import Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
@@ -36,6 +37,6 @@ def list_path_restarts(evidence: Evidence) -> Iterator[PathRestart]:
     fix="give the container that the evidence names more memory",
     severity="warning",
 )
-def _detect_memory_kill(evidence: Evidence) -> Detections:
+def _detect_memory_kill(evidence: Evidence) -> Problems:
     if evidence.succeeded:
         yield from detect_memory_kills(list_path_restarts(evidence))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import request_progress
 from meshkit.diagnosis.trace.mesh.catalog import PERMISSIONS
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Rule
@@ -49,10 +50,10 @@ def _is_denied(evidence: Evidence) -> bool:
     evidence="an intention without wildcards denies connections from the source to the destination",
     fix="allow the connection: meshkit allow {source} {destination}",
 )
-def _detect_exact(evidence: Evidence) -> Detections:
+def _detect_exact(evidence: Evidence) -> Problems:
     rule = _get_denying_rule(evidence)
     if rule and rule.exact:
-        yield Detection(
+        yield Problem(
             f"an intention denies connections from {rule.source} to {rule.destination}", names=_get_target(rule)
         )
 
@@ -65,14 +66,14 @@ def _detect_exact(evidence: Evidence) -> Detections:
     "connections",
     fix="add a more specific intention: meshkit allow {source} {destination}",
 )
-def _detect_wildcard(evidence: Evidence) -> Detections:
+def _detect_wildcard(evidence: Evidence) -> Problems:
     rule = _get_denying_rule(evidence)
     if rule and rule.source and not rule.exact and (rule.source, rule.destination) != (ANY, ANY):
         text = (
             f"an intention denies connections from {rule.source} to {rule.destination}, "
             "and no more specific intention allows the request"
         )
-        yield Detection(text, names=_get_target(rule))
+        yield Problem(text, names=_get_target(rule))
 
 
 @CAUSES.add(
@@ -82,14 +83,14 @@ def _detect_wildcard(evidence: Evidence) -> Detections:
     evidence="only the default intention or ACL policy applies, which is deny",
     fix="allow the connection: meshkit allow {source} {destination}",
 )
-def _detect_none(evidence: Evidence) -> Detections:
+def _detect_none(evidence: Evidence) -> Problems:
     rule = _get_denying_rule(evidence)
     if rule and rule.source in ("", ANY) and rule.destination in ("", ANY):
         there = rule.target or evidence.route.destination.service
         redirect = f" (redirected from {evidence.route.destination.service})" if rule.target else ""
         pair = f"{evidence.route.source.service} to {there}{redirect}"
         text = f"no intention allows connections from {pair}, and the default is deny"
-        yield Detection(text, names=_get_target(rule))
+        yield Problem(text, names=_get_target(rule))
 
 
 @CAUSES.add(
@@ -99,13 +100,13 @@ def _detect_none(evidence: Evidence) -> Detections:
     evidence="the intention has permissions or requires a JWT, and rbac.denied increased during the tagged request",
     fix="compare the request with the intention: {consul} config read -kind service-intentions -name {destination}",
 )
-def _detect_permissions(evidence: Evidence) -> Detections:
+def _detect_permissions(evidence: Evidence) -> Problems:
     rule = _get_rule(evidence)
     if rule and rule.action == PERMISSIONS and _is_denied(evidence):
         text = (
             f"the intention from {rule.source} to {rule.destination} allows only some requests, and denied this request"
         )
-        yield Detection(text, names={"destination": rule.destination})
+        yield Problem(text, names={"destination": rule.destination})
 
 
 @CAUSES.add(
@@ -116,7 +117,7 @@ def _detect_permissions(evidence: Evidence) -> Detections:
     fix="wait a minute. If the intentions still differ, search the server log for replication errors: "
     "{server_logs} | grep -i replicat",
 )
-def _detect_not_replicated(evidence: Evidence) -> Detections:
+def _detect_not_replicated(evidence: Evidence) -> Problems:
     source = evidence.source
     destination = evidence.destination
     primary, other = (source, destination) if source.primary else (destination, source)
@@ -124,7 +125,7 @@ def _detect_not_replicated(evidence: Evidence) -> Detections:
     old = other.consul.rule if other.consul else None
     if new and old and new.action != old.action:
         text = f"the intention's action is {new.action} in {primary.datacenter}, but {old.action} in {other.datacenter}"
-        yield Detection(text, other.datacenter)
+        yield Problem(text, other.datacenter)
 
 
 @CAUSES.add(
@@ -135,7 +136,7 @@ def _detect_not_replicated(evidence: Evidence) -> Detections:
     fix="restart the pod if the Envoy is not connected to Consul. Read the Envoy's log with: {pod_logs}",
     severity="suspected",
 )
-def _detect_not_applied(evidence: Evidence) -> Detections:
+def _detect_not_applied(evidence: Evidence) -> Problems:
     rule = _get_rule(evidence)
     if rule and rule.action == "allow" and _is_denied(evidence):
-        yield Detection("an intention allows the request, but the destination's Envoy denies it")
+        yield Problem("an intention allows the request, but the destination's Envoy denies it")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import tokens
 from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, Evidence
@@ -47,11 +48,11 @@ def _is_dns_silent(evidence: Evidence) -> bool:
     evidence="the catalog in the source's datacenter has no instance of the service",
     fix="check the service name, and that the pod has a sidecar: {kubectl_all} get pods -A | grep {source}",
 )
-def _detect_source_not_registered(evidence: Evidence) -> Detections:
+def _detect_source_not_registered(evidence: Evidence) -> Problems:
     view = evidence.source.consul
     if view and view.instances == () and view.sidecars == ():
         here = evidence.route.source
-        yield Detection(f"the Consul catalog in {here.datacenter} has no service {here.service}", here.datacenter)
+        yield Problem(f"the Consul catalog in {here.datacenter} has no service {here.service}", here.datacenter)
 
 
 @CAUSES.add(
@@ -63,11 +64,11 @@ def _detect_source_not_registered(evidence: Evidence) -> Detections:
     fix="add the annotation consul.hashicorp.com/connect-inject: 'true' to the source's pod template. "
     "Find the pod with: {kubectl_all} get pods -A | grep {source}",
 )
-def _detect_source_without_sidecar(evidence: Evidence) -> Detections:
+def _detect_source_without_sidecar(evidence: Evidence) -> Problems:
     view = evidence.source.consul
     if view and view.instances and view.sidecars == ():
         text = f"the Consul catalog contains {evidence.route.source}, but no sidecar for it"
-        yield Detection(text, evidence.source.datacenter)
+        yield Problem(text, evidence.source.datacenter)
 
 
 @CAUSES.add(
@@ -78,14 +79,14 @@ def _detect_source_without_sidecar(evidence: Evidence) -> Detections:
     fix="start an instance of the service, or check the failover targets: "
     "{consul} config read -kind service-resolver -name {destination}",
 )
-def _detect_dead_failover(evidence: Evidence) -> Detections:
+def _detect_dead_failover(evidence: Evidence) -> Problems:
     failover = [target for target in _get_chain(evidence).targets if target.failover]
     first = _get_first_targets(evidence)[:1]
     if not failover or any(target.passing for target in (*first, *failover)):
         return
     text = f"no target is known to be healthy: {'; '.join(_describe_target(target) for target in (*first, *failover))}"
     is_known = all(target.passing == 0 for target in first)
-    yield Detection(text, evidence.source.datacenter, severity=None if is_known else "suspected")
+    yield Problem(text, evidence.source.datacenter, severity=None if is_known else "suspected")
 
 
 @CAUSES.add(
@@ -95,11 +96,11 @@ def _detect_dead_failover(evidence: Evidence) -> Detections:
     evidence="the catalog in the destination's datacenter has no instance of the service",
     fix="check the service name, and that the pod has a sidecar: {kubectl_all} get pods -A | grep {destination}",
 )
-def _detect_destination_not_registered(evidence: Evidence) -> Detections:
+def _detect_destination_not_registered(evidence: Evidence) -> Problems:
     view = evidence.destination.consul
     if view and view.instances == () and view.sidecars == () and not request_progress.has_failed_over(evidence):
         there = evidence.route.destination
-        yield Detection(f"the Consul catalog in {there.datacenter} has no service {there.service}")
+        yield Problem(f"the Consul catalog in {there.datacenter} has no service {there.service}")
 
 
 @CAUSES.add(
@@ -110,7 +111,7 @@ def _detect_destination_not_registered(evidence: Evidence) -> Detections:
     fix="add this annotation to the source's pod template: consul.hashicorp.com/connect-service-upstreams: "
     "'{destination}:9000:{destination_dc}'",
 )
-def _detect_missing_upstream(evidence: Evidence) -> Detections:
+def _detect_missing_upstream(evidence: Evidence) -> Problems:
     entry = components.find_sidecar(evidence.source)
     if entry is None or components.find_upstream(evidence.source, evidence.route):
         return
@@ -118,7 +119,7 @@ def _detect_missing_upstream(evidence: Evidence) -> Detections:
         return  # transparent proxies need upstreams only for other datacenters
     shown = [f"{u.datacenter or evidence.source.datacenter}/{u.service}" for u in entry.upstreams][:MAX_UPSTREAMS]
     text = f"{entry.id} has no upstream {evidence.route.destination}; its upstreams: {', '.join(shown) or 'none'}"
-    yield Detection(text, evidence.source.datacenter)
+    yield Problem(text, evidence.source.datacenter)
 
 
 @CAUSES.add(
@@ -130,15 +131,15 @@ def _detect_missing_upstream(evidence: Evidence) -> Detections:
     fix="correct the subset or its filter. Show the resolver with: "
     "{consul} config read -kind service-resolver -name {destination}",
 )
-def _detect_missing_subset(evidence: Evidence) -> Detections:
+def _detect_missing_subset(evidence: Evidence) -> Problems:
     chain = _get_chain(evidence)
     if "subset" in chain.error:
-        yield Detection(f"Consul reports: {chain.error}", evidence.source.datacenter)
+        yield Problem(f"Consul reports: {chain.error}", evidence.source.datacenter)
     for target in chain.targets:
         if target.filter and target.passing == 0 and _has_healthy_sidecar(evidence, target):
             subset = f"subset {target.subset} of {target.datacenter}/{target.service}"
             text = f"{subset} has no healthy instance for filter {target.filter}"
-            yield Detection(text, target.datacenter)
+            yield Problem(text, target.datacenter)
 
 
 def _has_healthy_sidecar(evidence: Evidence, target: ChainTarget) -> bool:
@@ -156,10 +157,10 @@ def _has_healthy_sidecar(evidence: Evidence, target: ChainTarget) -> bool:
     fix="correct the resolver, router or splitter named in the error. List the resolvers with: "
     "{consul} config list -kind service-resolver",
 )
-def _detect_invalid_chain(evidence: Evidence) -> Detections:
+def _detect_invalid_chain(evidence: Evidence) -> Problems:
     error = _get_chain(evidence).error
     if error and "subset" not in error and "protocol" not in error:
-        yield Detection(f"Consul reports: {error}", evidence.source.datacenter)
+        yield Problem(f"Consul reports: {error}", evidence.source.datacenter)
 
 
 @CAUSES.add(
@@ -170,7 +171,7 @@ def _detect_invalid_chain(evidence: Evidence) -> Detections:
     fix="correct the target in the resolver, router or splitter of {destination}. Show the resolver with: "
     "{consul} config read -kind service-resolver -name {destination}",
 )
-def _detect_dead_redirect(evidence: Evidence) -> Detections:
+def _detect_dead_redirect(evidence: Evidence) -> Problems:
     """Report unavailable targets other than the destination. With a router or splitter, only some requests fail."""
     targets = _get_first_targets(evidence)
     is_only_target = len({(target.service, target.datacenter) for target in targets}) == 1
@@ -184,7 +185,7 @@ def _detect_dead_redirect(evidence: Evidence) -> Detections:
         if is_only_target and target.passing == 0:
             severity = None
         text = f"Consul {verb} requests for {evidence.route.destination.service} to {_describe_target(target)}"
-        yield Detection(text, evidence.source.datacenter, severity=severity)
+        yield Problem(text, evidence.source.datacenter, severity=severity)
 
 
 @CAUSES.add(
@@ -196,11 +197,11 @@ def _detect_dead_redirect(evidence: Evidence) -> Detections:
     fix="check the DNS pods: {kubectl_all} -n kube-system get pods,endpointslices -l k8s-app=kube-dns",
     severity="warning",
 )
-def _detect_dns_down(evidence: Evidence) -> Detections:
+def _detect_dns_down(evidence: Evidence) -> Problems:
     if _is_dns_silent(evidence):
         reason = evidence.measurements[measurement_keys.CLUSTER_DNS].reason
         text = f"the DNS server of {evidence.source.datacenter} does not answer any query: {reason}"
-        yield Detection(text, evidence.source.datacenter, severity="error" if evidence.by_name else None)
+        yield Problem(text, evidence.source.datacenter, severity="error" if evidence.by_name else None)
 
 
 @CAUSES.add(
@@ -212,7 +213,7 @@ def _detect_dns_down(evidence: Evidence) -> Detections:
     fix="forward the zone consul to Consul: meshkit dns enable",
     severity="warning",
 )
-def _detect_dns_not_forwarded(evidence: Evidence) -> Detections:
+def _detect_dns_not_forwarded(evidence: Evidence) -> Problems:
     """Report failed lookups of .consul names if the source uses such names or the cluster's DNS forwards them."""
     found = evidence.measurements.get(measurement_keys.DNS)
     here = evidence.source
@@ -227,4 +228,4 @@ def _detect_dns_not_forwarded(evidence: Evidence) -> Detections:
             "; the cluster's DNS forwards the zone consul" if here.dns_forwards else "; no zone consul is configured"
         )
     fix = "find out why lookups fail: meshkit dns status" if here.dns_forwards else ""
-    yield Detection(text, here.datacenter, severity=severity, fix=fix)
+    yield Problem(text, here.datacenter, severity=severity, fix=fix)

@@ -4,25 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.base.model.thresholds import HEAVY_LOSS, SLOW_ROUND_TRIP_S, is_lossy
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement, PathEnd
 from meshkit.probes.reasons import MTU_BLACK_HOLE
 
-# MAX_LOSS is the maximum normal share of connections that lose a packet. MIN_LOST_PACKETS is the minimum number of lost
-# packets to report.
-MAX_LOSS = 0.02
-MIN_LOST_PACKETS = 2
-
-MAX_RTT_S = 0.4
-"""Maximum normal round-trip time in seconds. Light in fiber needs 0.2 s to the other side of the earth and back."""
-
 MIN_UNANSWERED = 4
 """Minimum number of unanswered connections to report. Fewer connections can fail because of random packet loss."""
-
-HEAVY_LOSS = 0.1
-"""Share of lost packets that can make a small request fail, because TCP does not resend packets fast enough."""
 
 HANDSHAKE_BLOCKED = frozenset({"timeout_tls", "reset", "closed"})
 """Results of a TLS handshake that can mean that a firewall blocks handshakes."""
@@ -72,7 +63,7 @@ def _has_loss(found: Measurement) -> bool:
     lost = found.failed + found.resent
     if _is_partly_unanswered(found):
         return False
-    return lost >= MIN_LOST_PACKETS and lost > MAX_LOSS * found.sent and found.failed < found.sent
+    return is_lossy(lost, found.sent) and found.failed < found.sent
 
 
 def _is_partly_unanswered(found: Measurement) -> bool:
@@ -120,7 +111,7 @@ def _is_handshake_blocked(evidence: Evidence) -> bool:
     fix="ask the network team to allow TCP port {port} between {source_dc} and {destination_dc}, and to check routes, "
     "peering and firewalls",
 )
-def _detect_no_connection(evidence: Evidence) -> Detections:
+def _detect_no_connection(evidence: Evidence) -> Problems:
     pair = _get_both_directions(evidence)
     if pair is None or not all(_is_unanswered(found) for found in pair) or _find_blocked_direction(evidence):
         return
@@ -128,7 +119,7 @@ def _detect_no_connection(evidence: Evidence) -> Detections:
     last = f"; the last router that responds is {routers.answers[-1]}" if routers and routers.answers else ""
     ends = f"{evidence.source.datacenter} and {evidence.destination.datacenter}"
     text = f"all connections between {ends} fail ({pair[0].reason}){last}"
-    yield Detection(text, evidence.source.datacenter, names=_get_port(evidence.destination))
+    yield Problem(text, evidence.source.datacenter, names=_get_port(evidence.destination))
 
 
 @CAUSES.add(
@@ -139,13 +130,13 @@ def _detect_no_connection(evidence: Evidence) -> Detections:
     "and the other gateway receives none",
     fix="ask the network team to check outgoing traffic of {datacenter}: asymmetric routes, egress rules and NAT",
 )
-def _detect_blocked_direction(evidence: Evidence) -> Detections:
+def _detect_blocked_direction(evidence: Evidence) -> Problems:
     pair = _get_both_directions(evidence)
     direction = _find_blocked_direction(evidence)
     if pair and direction and all(_is_unanswered(found) for found in pair):
         begin, end = (side.datacenter for side in direction)
         text = f"packets from {end} reach {begin}, but packets from {begin} don't reach {end}"
-        yield Detection(text, begin)
+        yield Problem(text, begin)
 
 
 @CAUSES.add(
@@ -156,7 +147,7 @@ def _detect_blocked_direction(evidence: Evidence) -> Detections:
     fix="allow TCP port {port} to the mesh gateway of {datacenter} in its security group, "
     "firewall and load balancer source ranges",
 )
-def _detect_blocked_port(evidence: Evidence) -> Detections:
+def _detect_blocked_port(evidence: Evidence) -> Problems:
     pair = _get_both_directions(evidence)
     if pair is None:
         return
@@ -170,7 +161,7 @@ def _detect_blocked_port(evidence: Evidence) -> Detections:
                 f"connections from {here.datacenter} to the mesh gateway of {there.datacenter} fail "
                 f"({found.reason}), but the mesh gateway of {here.datacenter} responds to {there.datacenter}"
             )
-            yield Detection(text, there.datacenter, names=_get_port(there))
+            yield Problem(text, there.datacenter, names=_get_port(there))
 
 
 @CAUSES.add(
@@ -182,7 +173,7 @@ def _detect_blocked_port(evidence: Evidence) -> Detections:
     fix="check the load balancer's targets and health checks in the cloud console, then the Service: "
     "{kubectl} describe service meshkit-mesh-gateway",
 )
-def _detect_refused_port(evidence: Evidence) -> Detections:
+def _detect_refused_port(evidence: Evidence) -> Problems:
     """Also report a wrong target port whose connections get no response, because a NetworkPolicy drops them."""
     pair = _get_both_directions(evidence)
     if pair is None:
@@ -190,10 +181,10 @@ def _detect_refused_port(evidence: Evidence) -> Detections:
     for found, side in zip(pair, (evidence.destination, evidence.source), strict=True):
         if side.wrong_target_port and found.failed == found.sent:
             text = f"the public Service of {side.datacenter}'s gateway forwards to port {side.wrong_target_port}"
-            yield Detection(f"{text}, which the gateway's pods don't have", side.datacenter)
+            yield Problem(f"{text}, which the gateway's pods don't have", side.datacenter)
     if pair[0].reason in ("refused", "reset") and not evidence.destination.wrong_target_port:
         there = evidence.destination.datacenter
-        yield Detection(
+        yield Problem(
             f"connections to the public address of {there}'s gateway fail ({pair[0].reason}), but the gateway is up"
         )
 
@@ -207,7 +198,7 @@ def _detect_refused_port(evidence: Evidence) -> Detections:
     fix='allow ICMP "fragmentation needed" messages, or lower the MTU of the nodes or the tunnel',
     severity="warning",
 )
-def _detect_mtu_black_hole(evidence: Evidence) -> Detections:
+def _detect_mtu_black_hole(evidence: Evidence) -> Problems:
     found = evidence.measurements.get(measurement_keys.MTU)
     if not found:
         return
@@ -216,11 +207,11 @@ def _detect_mtu_black_hole(evidence: Evidence) -> Detections:
         if MTU_BLACK_HOLE in answer:
             is_cause = _has_timed_out(evidence) or _is_handshake_blocked(evidence)
             severity: Severity | None = "error" if is_cause else None
-            yield Detection(f"from {here} to {evidence.destination.datacenter}: {answer}", here, severity=severity)
+            yield Problem(f"from {here} to {evidence.destination.datacenter}: {answer}", here, severity=severity)
             return
     if found.reason == "timeout_mtu" and _is_handshake_blocked(evidence):
         text = "TCP connections succeed, but TLS handshakes fail and the path MTU could not be determined"
-        yield Detection(text, here, severity="error")
+        yield Problem(text, here, severity="error")
 
 
 @CAUSES.add(
@@ -231,13 +222,13 @@ def _detect_mtu_black_hole(evidence: Evidence) -> Detections:
     fix="ask the network team to find the cause. Measure the loss in both directions with: meshkit probe matrix",
     severity="warning",
 )
-def _detect_loss(evidence: Evidence) -> Detections:
+def _detect_loss(evidence: Evidence) -> Problems:
     for _, found, begin, end in _directions(evidence):
         if _has_loss(found):
             lost = found.failed + found.resent
             text = f"{lost} of {found.sent} connections from {begin} to {end} lost a packet"
             is_heavy = lost > HEAVY_LOSS * found.sent and not evidence.succeeded
-            yield Detection(text, begin, severity="suspected" if is_heavy else None)
+            yield Problem(text, begin, severity="suspected" if is_heavy else None)
             return
 
 
@@ -249,7 +240,7 @@ def _detect_loss(evidence: Evidence) -> Detections:
     fix="find the failed gateway pod or load balancer target: {kubectl} get pods -l component=mesh-gateway -o wide",
     severity="warning",
 )
-def _detect_partly_unanswered(evidence: Evidence) -> Detections:
+def _detect_partly_unanswered(evidence: Evidence) -> Problems:
     for name, found, begin, end in _directions(evidence):
         if _is_partly_unanswered(found):
             text = (
@@ -257,7 +248,7 @@ def _detect_partly_unanswered(evidence: Evidence) -> Detections:
                 "response, but the other connections succeed immediately"
             )
             is_cause = name == measurement_keys.FORWARD and not evidence.succeeded
-            yield Detection(text, end, severity="suspected" if is_cause else None)
+            yield Problem(text, end, severity="suspected" if is_cause else None)
 
 
 @CAUSES.add(
@@ -269,11 +260,11 @@ def _detect_partly_unanswered(evidence: Evidence) -> Detections:
     "{kubectl_all} describe nodes",
     severity="warning",
 )
-def _detect_latency(evidence: Evidence) -> Detections:
+def _detect_latency(evidence: Evidence) -> Problems:
     found = evidence.measurements.get(measurement_keys.FORWARD)
-    if found and found.rtt_s is not None and found.rtt_s > MAX_RTT_S:
+    if found and found.rtt_s is not None and found.rtt_s > SLOW_ROUND_TRIP_S:
         text = f"the round-trip time to {evidence.destination.datacenter} is {1000 * found.rtt_s:.0f} ms"
-        yield Detection(text, evidence.source.datacenter, severity="suspected" if _has_timed_out(evidence) else None)
+        yield Problem(text, evidence.source.datacenter, severity="suspected" if _has_timed_out(evidence) else None)
 
 
 @CAUSES.add(
@@ -286,10 +277,10 @@ def _detect_latency(evidence: Evidence) -> Detections:
     "If ICMP is blocked, check the MTU as well",
     severity="suspected",
 )
-def _detect_blocked_handshake(evidence: Evidence) -> Detections:
+def _detect_blocked_handshake(evidence: Evidence) -> Problems:
     if _is_handshake_blocked(evidence):
         text = (
             f"TCP connections to the mesh gateway of {evidence.destination.datacenter} succeed, but TLS handshakes "
             "succeed only from the gateway's own cluster"
         )
-        yield Detection(text, evidence.source.datacenter)
+        yield Problem(text, evidence.source.datacenter)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from meshkit.base.model.nodes import describe_lost
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Finding, Severity
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE, Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes, Finding
+from meshkit.diagnosis.trace.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 
@@ -27,8 +28,8 @@ CAUSES = Causes[Evidence](CONTROL_PLANE)
     "{kubectl_all} describe node {node}",
     severity="warning",
 )
-def _detect_lost_nodes(evidence: Evidence) -> Detections:
-    found: dict[str, Detection] = {}
+def _detect_lost_nodes(evidence: Evidence) -> Problems:
+    found: dict[str, Problem] = {}
     ends: tuple[tuple[PathEnd, Hop], ...] = (
         (evidence.source, "source sidecar"),
         (evidence.destination, "destination sidecar"),
@@ -38,7 +39,7 @@ def _detect_lost_nodes(evidence: Evidence) -> Detections:
             hop, severity = _locate(evidence, side, sidecar)
             text = f"{side.datacenter}: {describe_lost(side.lost_nodes)}"
             if side.datacenter not in found or (hop != CONTROL_PLANE and found[side.datacenter].severity != "error"):
-                found[side.datacenter] = Detection(
+                found[side.datacenter] = Problem(
                     text, side.datacenter, hop, names={"node": side.lost_nodes[0].name}, severity=severity
                 )
     yield from found.values()

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
@@ -23,25 +24,25 @@ CAUSES = Causes[Evidence]("source gateway")
     fix="check the CNI plugin's log, and look for a NetworkPolicy that blocks the connection: "
     "{kubectl_all} get networkpolicies -A",
 )
-def _detect_dropped(evidence: Evidence) -> Detections:
+def _detect_dropped(evidence: Evidence) -> Problems:
     here = evidence.source.datacenter
     there = evidence.destination.datacenter
     for side, hop in gateways.list_gateways(evidence):
         _, by_pod = gateways.get_local_connections(evidence, side)
         if by_pod and by_pod.reason in DROPPED and side.gateway_ready:  # kubelet's readiness probe comes from the node
             text = f"other pods in {side.datacenter} can't connect to the mesh gateway's pod, although it is ready"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
     if _is_dropped_before_gateway(evidence):
         text = f"packets from {evidence.route.source} to its gateway are dropped, but packets from other pods arrive"
-        yield Detection(text, here, "source gateway")
+        yield Problem(text, here, "source gateway")
     if _is_dropped_after_gateway(evidence):
         text = f"packets between the gateways of {here} and {there} are dropped, but packets from other pods arrive"
-        yield Detection(text, here, "network")
+        yield Problem(text, here, "network")
     pod = evidence.destination.pod
     if pod and _is_listening(evidence) and _is_dropped_before_sidecar(evidence):
         found = evidence.measurements.get(measurement_keys.SIDECAR)
         how = f"fail: {found.reason}" if found and not found.ok else "are dropped"
-        yield Detection(
+        yield Problem(
             f"the sidecar in pod {pod.name} is listening, but connections to it {how}", hop="destination sidecar"
         )
 

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT
@@ -103,7 +103,7 @@ SYMPTOMS = Causes[Evidence]("destination sidecar")
 """Responses that most broken paths lead to. A trace reports them only if it finds no other cause."""
 
 
-def _find_replies(evidence: Evidence, code: str) -> Detections:
+def _find_replies(evidence: Evidence, code: str) -> Problems:
     request = evidence.request
     answering = responder.find_responder(evidence)
     if request is None:
@@ -115,12 +115,12 @@ def _find_replies(evidence: Evidence, code: str) -> Detections:
             text = f"{proxy.id} in pod {proxy.pod} returned status {request.status}{body} by itself"
             if reason.code == code:
                 why = f", because {reason.text}" if reason.text else _describe_filters(evidence, hop)
-                yield Detection(text + why, side.datacenter, hop)
+                yield Problem(text + why, side.datacenter, hop)
         elif request.ended == "closed" and code in FILTER_CODES:
             counted = [name for name in proxy.counters if not name.startswith("http.") and not proxy.is_busy(name)]
             for reason in REASONS:
                 if reason.code == code and any(_has_end(name, reason) for name in counted):
-                    yield Detection(f"{proxy.id} closed the connection, because {reason.text}", side.datacenter, hop)
+                    yield Problem(f"{proxy.id} closed the connection, because {reason.text}", side.datacenter, hop)
 
 
 def _find_reason(evidence: Evidence, proxy: Proxy, hop: Hop) -> Reason:
@@ -162,7 +162,7 @@ def _describe_filters(evidence: Evidence, hop: Hop) -> str:
     fix="trace another URL path with --path, or correct the routes in the service-router or escape hatch. "
     "List the routers with: {consul} config list -kind service-router",
 )
-def _detect_route_missing(evidence: Evidence) -> Detections:
+def _detect_route_missing(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "route_missing")
 
 
@@ -174,7 +174,7 @@ def _detect_route_missing(evidence: Evidence) -> Detections:
     evidence="rate_limited or over_limit increased during the tagged request",
     fix=f"send fewer requests, or raise the limit. Check RateLimits, {EXTENSIONS}",
 )
-def _detect_rate_limited(evidence: Evidence) -> Detections:
+def _detect_rate_limited(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "rate_limited")
 
 
@@ -185,7 +185,7 @@ def _detect_rate_limited(evidence: Evidence) -> Detections:
     evidence=f"{OWN_RESPONSE}, and fault.aborts_injected increased",
     fix=f"remove the fault filter. Check {EXTENSIONS}",
 )
-def _detect_fault_injected(evidence: Evidence) -> Detections:
+def _detect_fault_injected(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "fault_injected")
 
 
@@ -198,7 +198,7 @@ def _detect_fault_injected(evidence: Evidence) -> Detections:
     evidence="a counter of the filter jwt_authn or ext_authz increased during the tagged request",
     fix=f"send credentials with --header. If that fails too, check the authorization service in {EXTENSIONS}",
 )
-def _detect_authorization_denied(evidence: Evidence) -> Detections:
+def _detect_authorization_denied(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "authorization_denied")
 
 
@@ -209,7 +209,7 @@ def _detect_authorization_denied(evidence: Evidence) -> Detections:
     evidence=f"{OWN_RESPONSE} for another reason, such as a Lua or Wasm filter, a redirect or a fixed response",
     fix=f"find the filter or route that responds. Check {EXTENSIONS}",
 )
-def _detect_envoy_reply(evidence: Evidence) -> Detections:
+def _detect_envoy_reply(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "envoy_reply")
 
 
@@ -221,7 +221,7 @@ def _detect_envoy_reply(evidence: Evidence) -> Detections:
     fix="check the intentions of all services to which the request can be routed: meshkit intentions",
     severity="suspected",
 )
-def _detect_rbac_denied(evidence: Evidence) -> Detections:
+def _detect_rbac_denied(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "rbac_denied")
 
 
@@ -234,5 +234,5 @@ def _detect_rbac_denied(evidence: Evidence) -> Detections:
     fix="search the Envoy's log at the time of the request: {pod_logs}",
     severity="suspected",
 )
-def _detect_upstream_failed(evidence: Evidence) -> Detections:
+def _detect_upstream_failed(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "upstream_failed")

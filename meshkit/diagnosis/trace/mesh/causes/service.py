@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy import ADMIN_PORT
-
-SLOW_S = 1.0
-"""Minimum response time of a slow service in seconds, without the time that the network needs."""
 
 READY_PORT = 20200
 """The port of Envoy's readiness probe."""
@@ -89,7 +88,7 @@ def is_too_slow_for(evidence: Evidence, timeout: timeouts.Timeout) -> bool:
     """Return whether a timeout expired because the service is slow, and not because the timeout is short."""
     proxy = evidence.destination.sidecar
     has_answered = proxy is not None and proxy.growth(*RECEIVED) > 0
-    return timeout.seconds >= SLOW_S and _has_reached_service(evidence) and not has_answered
+    return timeout.seconds >= SLOW_RESPONSE_S and _has_reached_service(evidence) and not has_answered
 
 
 @CAUSES.add(
@@ -99,14 +98,14 @@ def is_too_slow_for(evidence: Evidence, timeout: timeouts.Timeout) -> bool:
     evidence="each of the destination's instances has a critical health check in the Consul catalog",
     fix="fix the problem that the health check reports. Show the pod with: {describe_pod}",
 )
-def _detect_critical(evidence: Evidence) -> Detections:
+def _detect_critical(evidence: Evidence) -> Problems:
     view = evidence.destination.consul
     groups = [group for group in (view.instances, view.sidecars) if group] if view else []
     if not any(all(entry.critical for entry in group) for group in groups):
         return
     check = next(entry.critical[0] for group in groups for entry in group if entry.critical)
     output = f": {shorten(check.output, MAX_OUTPUT_LENGTH)}" if check.output else ""
-    yield Detection(f"all instances of {evidence.route.destination.service} fail the check {check.name}{output}")
+    yield Problem(f"all instances of {evidence.route.destination.service} fail the check {check.name}{output}")
 
 
 @CAUSES.add(
@@ -117,13 +116,13 @@ def _detect_critical(evidence: Evidence) -> Detections:
     fix="set the service's port with this annotation on its pod template: consul.hashicorp.com/connect-service-port: "
     "'{port}'",
 )
-def _detect_wrong_port(evidence: Evidence) -> Detections:
+def _detect_wrong_port(evidence: Evidence) -> Problems:
     if mismatch := _find_mismatch(evidence):
         _, port, sockets = mismatch
         others = sorted({at for _, at in sockets})
         if others and port not in others and not _get_failed_containers(evidence):
             text = f"the sidecar forwards to port {port}, but the pod listens on {', '.join(map(str, others))}"
-            yield Detection(text, names={"port": str(others[0])})
+            yield Problem(text, names={"port": str(others[0])})
 
 
 @CAUSES.add(
@@ -133,11 +132,11 @@ def _detect_wrong_port(evidence: Evidence) -> Detections:
     evidence=SOCKETS,
     fix="set the sidecar's LocalServiceAddress to 127.0.0.1, or let the service listen on all addresses",
 )
-def _detect_loopback_only(evidence: Evidence) -> Detections:
+def _detect_loopback_only(evidence: Evidence) -> Problems:
     if mismatch := _find_mismatch(evidence):
         address, port, sockets = mismatch
         if any(at == port and host in LOOPBACK for host, at in sockets):
-            yield Detection(f"the service listens only on loopback, but the sidecar forwards to {address}:{port}")
+            yield Problem(f"the service listens only on loopback, but the sidecar forwards to {address}:{port}")
 
 
 @CAUSES.add(
@@ -147,12 +146,12 @@ def _detect_loopback_only(evidence: Evidence) -> Detections:
     evidence=SOCKETS,
     fix="let the service listen on 127.0.0.1 or on all addresses, or set LocalServiceAddress to the pod's address",
 )
-def _detect_not_on_loopback(evidence: Evidence) -> Detections:
+def _detect_not_on_loopback(evidence: Evidence) -> Problems:
     if mismatch := _find_mismatch(evidence):
         address, port, sockets = mismatch
         hosts = sorted(host for host, at in sockets if at == port and host not in LOOPBACK)
         if hosts and address in LOOPBACK:
-            yield Detection(f"the sidecar forwards to {address}:{port}, but the service listens only on {hosts[0]}")
+            yield Problem(f"the sidecar forwards to {address}:{port}, but the service listens only on {hosts[0]}")
 
 
 @CAUSES.add(
@@ -162,14 +161,14 @@ def _detect_not_on_loopback(evidence: Evidence) -> Detections:
     evidence="only Envoy listens in the pod, or the pod is not ready and does not listen on the service's port",
     fix="check whether the service has started: {pod_logs}",
 )
-def _detect_not_listening(evidence: Evidence) -> Detections:
+def _detect_not_listening(evidence: Evidence) -> Problems:
     if mismatch := _find_mismatch(evidence):
         _, port, sockets = mismatch
         failed = _get_failed_containers(evidence)
         if failed and all(at != port for _, at in sockets):
-            yield Detection(f"no program listens on port {port}, and the pod is not ready: {'; '.join(failed)}")
+            yield Problem(f"no program listens on port {port}, and the pod is not ready: {'; '.join(failed)}")
         elif not sockets:
-            yield Detection(f"the sidecar forwards to port {port}, but no program in the pod is listening")
+            yield Problem(f"the sidecar forwards to port {port}, but no program in the pod is listening")
 
 
 @CAUSES.add(
@@ -181,21 +180,21 @@ def _detect_not_listening(evidence: Evidence) -> Detections:
     fix="correct Protocol in the destination's service-defaults. Show the current entry with: "
     "{consul} config read -kind service-defaults -name {destination}",
 )
-def _detect_wrong_protocol(evidence: Evidence) -> Detections:
+def _detect_wrong_protocol(evidence: Evidence) -> Problems:
     proxy = evidence.destination.sidecar
     there = evidence.route.destination
     chain = evidence.source.chain
     if chain and "protocol" in chain.error:
-        yield Detection(f"Consul reports: {chain.error}", evidence.source.datacenter, "lookup")
+        yield Problem(f"Consul reports: {chain.error}", evidence.source.datacenter, "lookup")
         return
     protocol = _get_protocol(evidence)
     if proxy and proxy.growth("cluster.local_app.", "protocol_error"):
-        yield Detection(f"{there.service} is registered with protocol {protocol}, but responds with another protocol")
+        yield Problem(f"{there.service} is registered with protocol {protocol}, but responds with another protocol")
         return
     if proxy and chain and not chain.error and proxy.http != (protocol != "tcp"):
         expected = "HTTP" if proxy.http else "TCP"
         text = f"the source's datacenter uses {protocol} for {there.service}, whose sidecar expects {expected}"
-        yield Detection(text, hop="destination sidecar")
+        yield Problem(text, hop="destination sidecar")
 
 
 @CAUSES.add(
@@ -205,7 +204,7 @@ def _detect_wrong_protocol(evidence: Evidence) -> Detections:
     evidence="the sidecar connected to the service, but received no data",
     fix="search the service's log at the time of the request: {pod_logs}",
 )
-def _detect_closed(evidence: Evidence) -> Detections:
+def _detect_closed(evidence: Evidence) -> Problems:
     request = evidence.request
     proxy = evidence.destination.sidecar
     expired = (*timeouts.list_request_timeouts(evidence), *timeouts.list_connect_timeouts(evidence))
@@ -217,7 +216,7 @@ def _detect_closed(evidence: Evidence) -> Detections:
     if not (proxy and proxy.growth(*RECEIVED)) and not request_progress.has_denied(proxy):
         hint = "; meshkit sent an HTTP request, which the service may not support"
         text = "the service accepted the connection and closed it without a response"
-        yield Detection(text + (hint if _get_protocol(evidence) == "tcp" else ""))
+        yield Problem(text + (hint if _get_protocol(evidence) == "tcp" else ""))
 
 
 @CAUSES.add(
@@ -227,22 +226,22 @@ def _detect_closed(evidence: Evidence) -> Detections:
     evidence="the response to the tagged request has status 5xx, or a server such as MySQL refuses the client",
     fix="trace another URL path with --path, or search the service's log at the time of the request: {pod_logs}",
 )
-def _detect_error(evidence: Evidence) -> Detections:
+def _detect_error(evidence: Evidence) -> Problems:
     request = evidence.request
     proxy = evidence.destination.sidecar
     if request and request.refusal:
-        yield Detection(f"the service refused the connection: {request.refusal}", fix=READ_LOG)
+        yield Problem(f"the service refused the connection: {request.refusal}", fix=READ_LOG)
     if request is None or request.status < SERVER_ERROR or responder.find_responder(evidence):
         return
     text = f"the service returned HTTP status {request.status}"
     if not any(error in request.head for error in ENVOY_ERRORS):
         if _has_reached_service(evidence):
-            yield Detection(text)
+            yield Problem(text)
     elif proxy and proxy.growth(*RECEIVED):
         has_counted = request.is_forwarded and proxy.growth("cluster.local_app.", f"upstream_rq_{request.status}")
         is_certain = has_counted and evidence.destination.has_one_sidecar
         if is_certain or not proxy.is_busy("cluster.local_app.", "upstream_cx_total"):
-            yield Detection(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
+            yield Problem(f"{text} with the error of an Envoy, so one of the service's own requests has failed")
 
 
 @CAUSES.add(
@@ -253,7 +252,7 @@ def _detect_error(evidence: Evidence) -> Detections:
     fix="check the services that the pod calls, and compare the pod's CPU and memory usage with its limits: "
     "{describe_pod}",
 )
-def _detect_slow(evidence: Evidence) -> Detections:
+def _detect_slow(evidence: Evidence) -> Problems:
     request = evidence.request
     proxy = evidence.destination.sidecar
     if request is None or not _has_reached_service(evidence):
@@ -267,11 +266,15 @@ def _detect_slow(evidence: Evidence) -> Detections:
     ):  # otherwise the response was lost on the network
         who = "" if request.ended == "timeout" else "; then Envoy stopped waiting"
         who = f"; then {expired.proxy.id} ended the request after its {expired}" if expired else who
-        yield Detection(f"the service received the request, but did not respond within {request.took_s:.1f} s{who}")
+        yield Problem(f"the service received the request, but did not respond within {request.took_s:.1f} s{who}")
     handshake = evidence.measurements.get(measurement_keys.END_TO_END)
     network_s = 3 * handshake.total_s if handshake and handshake.total_s else 0.0
-    if request.ended == "answered" and not responder.find_responder(evidence) and request.took_s - network_s > SLOW_S:
-        yield Detection(f"the response took {request.took_s:.1f} s, of which the network took about {network_s:.1f} s")
+    if (
+        request.ended == "answered"
+        and not responder.find_responder(evidence)
+        and request.took_s - network_s > SLOW_RESPONSE_S
+    ):
+        yield Problem(f"the response took {request.took_s:.1f} s, of which the network took about {network_s:.1f} s")
 
 
 @CAUSES.add(
@@ -282,10 +285,10 @@ def _detect_slow(evidence: Evidence) -> Detections:
     fix="check whether the service has started and on which port it listens: {pod_logs}",
     severity="suspected",
 )
-def _detect_refused(evidence: Evidence) -> Detections:
+def _detect_refused(evidence: Evidence) -> Problems:
     """Find failed connections to the service in Envoy's counters, in case the pod's sockets could not be read."""
     proxy = evidence.destination.sidecar
     if request_progress.has_failed_connection(proxy, proxy.clusters.get(request_progress.LOCAL_APP) if proxy else None):
         target = _find_target(evidence)
         where = f" at {target[0]}:{target[1]}" if target else ""
-        yield Detection(f"the sidecar can't connect to the service{where}")
+        yield Problem(f"the sidecar can't connect to the service{where}")

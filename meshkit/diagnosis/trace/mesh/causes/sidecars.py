@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.errors import DeadlineError
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.components import envoys, find_failed, list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import DESTINATION_POD, SOURCE_POD, ConsulView, Evidence, Instance
@@ -41,10 +41,10 @@ CAUSES = Causes[Evidence]("destination sidecar")
     fix="add the annotation consul.hashicorp.com/connect-inject: 'true' to the destination's pod template. "
     "Find the pod with: {kubectl_all} get pods -A | grep {destination}",
 )
-def _detect_missing(evidence: Evidence) -> Detections:
+def _detect_missing(evidence: Evidence) -> Problems:
     view = evidence.destination.consul
     if view and view.instances and view.sidecars == ():
-        yield Detection(f"the Consul catalog contains {evidence.route.destination}, but no sidecar for it")
+        yield Problem(f"the Consul catalog contains {evidence.route.destination}, but no sidecar for it")
 
 
 @CAUSES.add(
@@ -55,7 +55,7 @@ def _detect_missing(evidence: Evidence) -> Detections:
     fix="deregister service {id} of node {node} from the Consul catalog, "
     "then restart the service's pods so that they register again",
 )
-def _detect_stale_address(evidence: Evidence) -> Detections:
+def _detect_stale_address(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
         entry = components.find_sidecar(side)
         pod_source = SOURCE_POD if hop == "source sidecar" else DESTINATION_POD
@@ -64,7 +64,7 @@ def _detect_stale_address(evidence: Evidence) -> Detections:
             continue  # the sidecar runs on a machine outside Kubernetes
         if entry and side.reachable and side.pod is None and not evidence.find_error(pod_source):
             text = f"{entry.id} is registered at {entry.address}, but no pod in {side.datacenter} has this address"
-            yield Detection(text, side.datacenter, hop, {"id": entry.id, "node": entry.node})
+            yield Problem(text, side.datacenter, hop, {"id": entry.id, "node": entry.node})
 
 
 def _has_live_agent(entry: Instance) -> bool:
@@ -78,7 +78,7 @@ def _has_live_agent(entry: Instance) -> bool:
     evidence="the sidecar's container has failed, or no process listens on the sidecar's port",
     fix="find out why the sidecar's container does not start: {describe_pod}",
 )
-def _detect_down(evidence: Evidence) -> Detections:
+def _detect_down(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
         pod = side.pod
         entry = components.find_sidecar(side)
@@ -88,7 +88,7 @@ def _detect_down(evidence: Evidence) -> Detections:
         has_failed = any(reason.partition(":")[0] in CONTAINERS for reason in pod.not_ready_reasons)
         if is_closed or (has_failed and not pod.ready):
             why = "; ".join(pod.not_ready_reasons) or f"no process listens on port {entry.port}"
-            yield Detection(f"no Envoy is running in pod {pod.name}: {why}", side.datacenter, hop)
+            yield Problem(f"no Envoy is running in pod {pod.name}: {why}", side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -98,7 +98,7 @@ def _detect_down(evidence: Evidence) -> Detections:
     evidence="requests to the admin interface fail, and so do TLS handshakes or the tagged request",
     fix="delete the pod to restart the Envoy. Show the Envoy's CPU and memory limits with: {describe_pod}",
 )
-def _detect_hanging(evidence: Evidence) -> Detections:
+def _detect_hanging(evidence: Evidence) -> Problems:
     """Report Envoys that accept connections, but respond neither to admin requests nor to TLS handshakes."""
     source = evidence.source
     destination = evidence.destination
@@ -113,16 +113,16 @@ def _detect_hanging(evidence: Evidence) -> Detections:
         datacenter = (source if hop == "source gateway" else destination).datacenter
         if shaken.reason == "timeout_tls":
             text = f"the Envoy of the {hop} accepts connections, but its admin interface and TLS handshakes time out"
-            yield Detection(text, datacenter, hop)
+            yield Problem(text, datacenter, hop)
         elif "gateway" in hop and shaken.reason == "refused" and isinstance(error, DeadlineError):
             text = f"the admin interface of the {hop} timed out, and then the gateway's Service refused connections"
-            yield Detection(text, datacenter, hop)
+            yield Problem(text, datacenter, hop)
     # The other Envoy shows that port forwards to this cluster work.
     other = source.gateway if evidence.route.crosses else destination.sidecar
     has_timed_out = evidence.request is not None and evidence.request.ended == "timeout"
     if other and not source.sidecar and evidence.find_error("source sidecar") and has_timed_out:
         text = "the source's Envoy responds neither to the request nor on its admin interface"
-        yield Detection(text, source.datacenter, "source sidecar", severity="suspected")  # admin may only be slow
+        yield Problem(text, source.datacenter, "source sidecar", severity="suspected")  # admin may only be slow
 
 
 @CAUSES.add(
@@ -132,14 +132,14 @@ def _detect_hanging(evidence: Evidence) -> Detections:
     evidence="the port in the Consul catalog differs from the port of the Envoy's public listener",
     fix="register the sidecar with port {port}",
 )
-def _detect_wrong_port(evidence: Evidence) -> Detections:
+def _detect_wrong_port(evidence: Evidence) -> Problems:
     for side, hop in list_sidecars(evidence):
         entry = components.find_sidecar(side)
         proxy = side.sidecar
         public = [at for name, at in proxy.listeners.items() if name.startswith("public_listener")] if proxy else []
         if entry and public and all(port != entry.port for _, port in public):
             text = f"{entry.id} is registered with port {entry.port}, but its Envoy listens on {public[0][1]}"
-            yield Detection(text, side.datacenter, hop, {"port": str(public[0][1])})
+            yield Problem(text, side.datacenter, hop, {"port": str(public[0][1])})
 
 
 @CAUSES.add(
@@ -150,7 +150,7 @@ def _detect_wrong_port(evidence: Evidence) -> Detections:
     evidence="a counter of rejected connections, such as upstream_cx_overflow, increased during the tagged request",
     fix="raise Limits.MaxConnections of the upstream in service-defaults of {source} or in the upstream's registration",
 )
-def _detect_overflow(evidence: Evidence) -> Detections:
+def _detect_overflow(evidence: Evidence) -> Problems:
     for proxy, side, hop in envoys(evidence):
         increased = sorted(name for name in proxy.counters if any(overflow in name for overflow in OVERFLOWS))
         relevant = [name for name in increased if _is_counter_on_path(name, proxy, evidence)]
@@ -170,7 +170,7 @@ def _detect_overflow(evidence: Evidence) -> Detections:
                 fix = "raise MaxInboundConnections in service-defaults of {destination}"
             elif "gateway" in hop:
                 fix = "run more mesh gateways, so that each has fewer connections. Use meshkit federate with --gateways"
-            yield Detection(text, side.datacenter, hop, severity=severity, fix=fix)
+            yield Problem(text, side.datacenter, hop, severity=severity, fix=fix)
 
 
 def _is_counter_on_path(name: str, proxy: Proxy, evidence: Evidence) -> bool:
@@ -194,7 +194,7 @@ def _is_counter_on_path(name: str, proxy: Proxy, evidence: Evidence) -> bool:
     evidence="the mesh gateway mode is neither local nor remote in the upstream, service-defaults or proxy-defaults",
     fix="set the mesh gateway mode in proxy-defaults to local: meshkit federate",
 )
-def _detect_no_gateway_mode(evidence: Evidence) -> Detections:
+def _detect_no_gateway_mode(evidence: Evidence) -> Problems:
     upstream = components.find_upstream(evidence.source, evidence.route)
     view = evidence.source.consul
     if upstream is None or view is None or not evidence.route.crosses:
@@ -215,7 +215,7 @@ def _detect_no_gateway_mode(evidence: Evidence) -> Detections:
         place = "proxy-defaults"
         fix = ""
     text = f"the mesh gateway mode is {mode or 'not set'} in {place}, so the source's Envoy connects directly to pods"
-    yield Detection(text, evidence.source.datacenter, fix=fix)
+    yield Problem(text, evidence.source.datacenter, fix=fix)
 
 
 def _connects_to_gateway(evidence: Evidence, view: ConsulView) -> bool:
@@ -236,7 +236,7 @@ def _connects_to_gateway(evidence: Evidence, view: ConsulView) -> bool:
     "The ejection time is set in PassiveHealthCheck of service-defaults",
     severity="suspected",
 )
-def _detect_ejected(evidence: Evidence) -> Detections:
+def _detect_ejected(evidence: Evidence) -> Problems:
     """Report ejected endpoints only if the cluster has no other healthy endpoint and no failover target answered."""
     if request_progress.has_failed_over(evidence):
         return
@@ -247,7 +247,7 @@ def _detect_ejected(evidence: Evidence) -> Detections:
             for address, port, reason in cluster.endpoints:
                 if "outlier" in reason:
                     text = f"{proxy.id} has ejected endpoint {address}:{port} of {cluster.name.partition('.')[0]}"
-                    yield Detection(text, side.datacenter, hop)
+                    yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -259,12 +259,12 @@ def _detect_ejected(evidence: Evidence) -> Detections:
     "Find the pod with: {kubectl_all} get pods -A -o wide | grep {address}",
     severity="suspected",
 )
-def _detect_failed_instance(evidence: Evidence) -> Detections:
+def _detect_failed_instance(evidence: Evidence) -> Problems:
     """Report instances of the destination that don't respond. These instances receive some of the requests."""
     for address, found in find_failed(evidence, measurement_keys.OTHER_INSTANCE).items():
         text = f"connections to the instance at {address} fail: {found.reason}"
         names = {"address": address.rpartition(":")[0]}
-        yield Detection(text, names=names, severity="warning" if evidence.succeeded else None)
+        yield Problem(text, names=names, severity="warning" if evidence.succeeded else None)
 
 
 @CAUSES.add(
@@ -276,7 +276,7 @@ def _detect_failed_instance(evidence: Evidence) -> Detections:
     fix="check that the mesh gateways are ready and both datacenters have their addresses: meshkit check",
     severity="suspected",
 )
-def _detect_no_endpoint(evidence: Evidence) -> Detections:
+def _detect_no_endpoint(evidence: Evidence) -> Problems:
     proxy = evidence.source.sidecar
     there = evidence.route.destination
     cluster = request_progress.find_service_cluster(proxy, there)
@@ -288,7 +288,7 @@ def _detect_no_endpoint(evidence: Evidence) -> Detections:
     ):
         missing = "healthy endpoint" if cluster else "cluster"
         fix = "" if evidence.route.crosses else "check in the Envoy's log whether it is connected to Consul: {pod_logs}"
-        yield Detection(f"{proxy.id} has no {missing} for {there}", evidence.source.datacenter, fix=fix)
+        yield Problem(f"{proxy.id} has no {missing} for {there}", evidence.source.datacenter, fix=fix)
 
 
 @CAUSES.add(
@@ -299,8 +299,8 @@ def _detect_no_endpoint(evidence: Evidence) -> Detections:
     fix="check whether the sidecar's container is running: {describe_pod}",
     severity="suspected",
 )
-def _detect_unreachable(evidence: Evidence) -> Detections:
+def _detect_unreachable(evidence: Evidence) -> Problems:
     found = evidence.measurements.get(measurement_keys.SIDECAR)
     if found and not found.ok and evidence.destination.sidecar is None:
         why = "; ".join(found.answers) or found.reason
-        yield Detection(f"connections to the sidecar's port fail ({why}), and its admin interface is unavailable")
+        yield Problem(f"connections to the sidecar's port fail ({why}), and its admin interface is unavailable")

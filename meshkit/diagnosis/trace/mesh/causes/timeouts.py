@@ -5,7 +5,8 @@ A timeout also expires if a later hop is broken or the service hangs. Then that 
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys, timeouts
 from meshkit.diagnosis.trace.mesh.causes import service
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement
@@ -20,7 +21,7 @@ def _find_handshake(evidence: Evidence) -> Measurement | None:
     return evidence.measurements.get(name)
 
 
-def _create_detection(timeout: Timeout, text: str, severity: Severity | None) -> Detection:
+def _create_detection(timeout: Timeout, text: str, severity: Severity | None) -> Problem:
     origin = timeout.origin
     names = {}
     if origin is None:
@@ -30,7 +31,7 @@ def _create_detection(timeout: Timeout, text: str, severity: Severity | None) ->
         names = {"kind": origin.kind, "name": origin.name}
     else:
         fix = f"raise {origin}"
-    return Detection(text=text, datacenter=timeout.datacenter, hop=timeout.hop, names=names, severity=severity, fix=fix)
+    return Problem(text=text, datacenter=timeout.datacenter, hop=timeout.hop, names=names, severity=severity, fix=fix)
 
 
 @CAUSES.add(
@@ -42,7 +43,7 @@ def _create_detection(timeout: Timeout, text: str, severity: Severity | None) ->
     fix="raise the setting that the evidence names, such as ConnectTimeout in the destination's service-resolver: "
     "{consul} config read -kind service-resolver -name {destination}",
 )
-def _detect_connect_timeout(evidence: Evidence) -> Detections:
+def _detect_connect_timeout(evidence: Evidence) -> Problems:
     connections = {
         "source sidecar": _find_handshake(evidence),
         "source gateway": evidence.measurements.get(measurement_keys.FORWARD),
@@ -65,7 +66,7 @@ def _detect_connect_timeout(evidence: Evidence) -> Detections:
     fix="raise the setting that the evidence names, such as RequestTimeout in the destination's service-resolver: "
     "{consul} config read -kind service-resolver -name {destination}",
 )
-def _detect_request_timeout(evidence: Evidence) -> Detections:
+def _detect_request_timeout(evidence: Evidence) -> Problems:
     handshake = _find_handshake(evidence)
     network = evidence.measurements.get(measurement_keys.FORWARD)
     for timeout in timeouts.list_request_timeouts(evidence):

@@ -6,8 +6,8 @@ the proxy shows the effect, and otherwise a warning.
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Need, TokenCheck
@@ -38,7 +38,7 @@ def is_dns_denied(evidence: Evidence) -> bool:
     "This is a warning while the proxy still has its old configuration",
     fix="give the token the missing right in the datacenter that the evidence names, then restart the proxy's pod",
 )
-def _detect_missing_right(evidence: Evidence) -> Detections:
+def _detect_missing_right(evidence: Evidence) -> Problems:
     proxies: dict[str, tuple[Proxy, Hop]] = {hop: (proxy, hop) for proxy, _, hop in components.envoys(evidence)}
     for check in evidence.tokens:
         if not (check.unmet or check.partly_met):
@@ -55,7 +55,7 @@ def _detect_missing_right(evidence: Evidence) -> Detections:
             proxy, hop = proxies[check.holder]
             is_error = bool(check.unmet) and _is_affected(evidence, proxy, hop)
         severity: Severity | None = None if is_error else "warning"
-        yield Detection(_describe(check), check.datacenter, hop, severity=severity, fix=_create_fix(check))
+        yield Problem(_describe(check), check.datacenter, hop, severity=severity, fix=_create_fix(check))
 
 
 def _is_affected(evidence: Evidence, proxy: Proxy, hop: Hop) -> bool:
@@ -105,10 +105,10 @@ def _create_fix(check: TokenCheck) -> str:
     evidence="the Envoy is not connected to Consul, and Consul has neither its token nor a login of its pod",
     fix="restart the pod so that it logs in again, or give it a new token. Show the pod with: {describe_pod}",
 )
-def _detect_unknown(evidence: Evidence) -> Detections:
+def _detect_unknown(evidence: Evidence) -> Problems:
     """Report disconnected Envoys whose token is gone. ``token_lost`` reports the tokens in meshkit's Secrets."""
     unknown = {check.holder for check in evidence.tokens if not check.accessor}
     for proxy, side, hop in components.envoys(evidence):
         if hop in unknown and proxy.connected is False and not side.unknown_tokens:
             text = f"the Consul servers in {side.datacenter} don't have the token of {proxy.id} in pod {proxy.pod}"
-            yield Detection(text, side.datacenter, hop, severity="warning" if proxy.configured else None)
+            yield Problem(text, side.datacenter, hop, severity="warning" if proxy.configured else None)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import clocks
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
@@ -34,10 +34,10 @@ def _has_destination_certificate(evidence: Evidence) -> bool:
     return bool(evidence.destination.sidecar and evidence.destination.sidecar.leaf)
 
 
-def _create_difference(evidence: Evidence, text: str) -> Detection:
+def _create_difference(evidence: Evidence, text: str) -> Problem:
     names = " and ".join(side.datacenter for side in evidence.sides)
     severity: Severity = "warning" if evidence.succeeded else "suspected"
-    return Detection(text.format(names), evidence.destination.datacenter, severity=severity)
+    return Problem(text.format(names), evidence.destination.datacenter, severity=severity)
 
 
 @CAUSES.add(
@@ -49,12 +49,12 @@ def _create_difference(evidence: Evidence, text: str) -> Detection:
     "to 384, or to 256 if it is 384. Then create a new root: "
     "meshkit consul -- connect ca set-config -config-file /dev/stdin < ca.json",
 )
-def _detect_expired_root(evidence: Evidence) -> Detections:
+def _detect_expired_root(evidence: Evidence) -> Problems:
     for side in evidence.sides:
         ends = side.consul.root_ends if side.consul else None
         if ends and ends < clocks.get_time(evidence):
             text = f"the mesh's CA root in {side.datacenter} expired on {ends:%Y-%m-%d %H:%M} UTC"
-            yield Detection(text, side.datacenter)
+            yield Problem(text, side.datacenter)
 
 
 @CAUSES.add(
@@ -65,13 +65,13 @@ def _detect_expired_root(evidence: Evidence) -> Detections:
     fix="check that the Consul servers are healthy with meshkit check. "
     "Then check in the log whether the sidecar is connected to Consul: {pod_logs}",
 )
-def _detect_expired(evidence: Evidence) -> Detections:
+def _detect_expired(evidence: Evidence) -> Problems:
     for leaf, side, hop in _certificates(evidence):
         if leaf.not_after < clocks.get_time(evidence):
             text = f"the certificate of {leaf.spiffe} expired on {leaf.not_after:%Y-%m-%d %H:%M} UTC"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
     if _find_failed_handshake(evidence, "tls_expired") and not _has_destination_certificate(evidence):
-        yield Detection("the destination's sidecar presents an expired certificate")
+        yield Problem("the destination's sidecar presents an expired certificate")
 
 
 @CAUSES.add(
@@ -82,11 +82,11 @@ def _detect_expired(evidence: Evidence) -> Detections:
     fix="synchronize the clocks of the nodes with NTP. Run chronyc tracking on each node listed by: "
     "{kubectl_all} get nodes",
 )
-def _detect_not_yet_valid(evidence: Evidence) -> Detections:
+def _detect_not_yet_valid(evidence: Evidence) -> Problems:
     for leaf, side, hop in _certificates(evidence):
         if leaf.not_before > clocks.get_time(evidence):
             text = f"the certificate of {leaf.service} is not valid until {leaf.not_before:%Y-%m-%d %H:%M} UTC"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -96,12 +96,12 @@ def _detect_not_yet_valid(evidence: Evidence) -> Detections:
     evidence="the SPIFFE ID in the Envoy's /certs differs from the trust domain in /v1/connect/ca/roots",
     fix="delete the pod, so that a new pod gets a certificate from this mesh. Show the pod with: {describe_pod}",
 )
-def _detect_other_domain(evidence: Evidence) -> Detections:
+def _detect_other_domain(evidence: Evidence) -> Problems:
     for leaf, side, hop in _certificates(evidence):
         domain = side.consul.trust_domain if side.consul else ""
         if domain and leaf.trust_domain != domain:
             text = f"the sidecar's certificate has trust domain {leaf.trust_domain}, but the mesh has {domain}"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -112,17 +112,17 @@ def _detect_other_domain(evidence: Evidence) -> Detections:
     fix="check that the service is registered with the address of its own pod: "
     "{kubectl_all} get pods -A -o wide | grep {service}",
 )
-def _detect_other_service(evidence: Evidence) -> Detections:
+def _detect_other_service(evidence: Evidence) -> Problems:
     names = {"source sidecar": evidence.route.source, "destination sidecar": evidence.route.destination}
     for leaf, side, hop in _certificates(evidence):
         if leaf.service != names[hop].service and not any(_detect_other_domain(evidence)):
             text = f"the sidecar of {names[hop].service} presents the certificate of {leaf.spiffe}"
-            yield Detection(text, side.datacenter, hop, {"service": names[hop].service})
+            yield Problem(text, side.datacenter, hop, {"service": names[hop].service})
             return
     failed = _find_failed_handshake(evidence, "tls_wrong_identity")
     if failed and not _has_destination_certificate(evidence):
         text = f"{failed}: {evidence.measurements[failed].detail}"
-        yield Detection(text, names={"service": evidence.route.destination.service})
+        yield Problem(text, names={"service": evidence.route.destination.service})
 
 
 @CAUSES.add(
@@ -134,7 +134,7 @@ def _detect_other_service(evidence: Evidence) -> Detections:
     fix="check that the primary datacenter signed the secondary's intermediate CA: "
     "{server_logs} | grep -i 'intermediate\\|root'",
 )
-def _detect_different_roots(evidence: Evidence) -> Detections:
+def _detect_different_roots(evidence: Evidence) -> Problems:
     here = evidence.source
     there = evidence.destination
     if here.consul and there.consul and _are_disjoint(here.consul.roots, there.consul.roots):
@@ -145,7 +145,7 @@ def _detect_different_roots(evidence: Evidence) -> Detections:
         text = f"{failed}: the certificate was not signed by a CA root of the mesh"
     else:
         return
-    yield Detection(text, there.datacenter)
+    yield Problem(text, there.datacenter)
 
 
 def _are_disjoint(first: frozenset[str], second: frozenset[str]) -> bool:
@@ -161,14 +161,14 @@ def _are_disjoint(first: frozenset[str], second: frozenset[str]) -> bool:
     "{consul} config read -kind mesh -name mesh",
     severity="suspected",
 )
-def _detect_different_tls(evidence: Evidence) -> Detections:
+def _detect_different_tls(evidence: Evidence) -> Problems:
     """Report a failed handshake between the sidecars if meshkit's own handshake with the same certificates succeeds."""
     end_to_end = evidence.measurements.get(measurement_keys.END_TO_END)
     if not (evidence.source.sidecar and evidence.destination.sidecar and evidence.destination.has_one_sidecar):
         return
     faults = request_progress.find_tls_faults(evidence)
     if faults == {request_progress.CONNECTION_ERROR} and end_to_end and end_to_end.ok:
-        yield Detection("the TLS handshake between the sidecars fails, but neither sidecar rejects a certificate")
+        yield Problem("the TLS handshake between the sidecars fails, but neither sidecar rejects a certificate")
 
 
 @CAUSES.add(
@@ -180,7 +180,7 @@ def _detect_different_tls(evidence: Evidence) -> Detections:
     fix="restore the federation's CA in all clusters: meshkit federate",
     severity="suspected",
 )
-def _detect_different_server_ca(evidence: Evidence) -> Detections:
+def _detect_different_server_ca(evidence: Evidence) -> Problems:
     if len({side.ca for side in evidence.sides if side.ca}) > 1:
         yield _create_difference(evidence, "the Consul servers in {} trust different CAs")
 
@@ -196,7 +196,7 @@ def _detect_different_server_ca(evidence: Evidence) -> Detections:
     "{kubectl} rollout restart statefulset consul-server",
     severity="suspected",
 )
-def _detect_different_gossip_key(evidence: Evidence) -> Detections:
+def _detect_different_gossip_key(evidence: Evidence) -> Problems:
     if len({side.gossip for side in evidence.sides if side.gossip}) > 1:
         yield _create_difference(evidence, "the clusters {} have different gossip keys")
 
@@ -209,11 +209,11 @@ def _detect_different_gossip_key(evidence: Evidence) -> Detections:
     fix="check in the log whether the sidecar is connected to Consul: {pod_logs}",
     severity="warning",
 )
-def _detect_not_renewed(evidence: Evidence) -> Detections:
+def _detect_not_renewed(evidence: Evidence) -> Problems:
     now = clocks.get_time(evidence)
     for leaf, side, hop in _certificates(evidence):
         left = leaf.not_after - now
         if leaf.not_after >= now and left < MIN_LIFE_LEFT * (leaf.not_after - leaf.not_before):
             hours = left.total_seconds() / 3600
             text = f"the certificate of {leaf.service} expires in {hours:.1f} h and was not renewed"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)

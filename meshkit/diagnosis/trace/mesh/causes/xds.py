@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.names import service_sni
@@ -22,12 +22,12 @@ CAUSES = Causes[Evidence]("source sidecar")
     evidence="the Envoy's admin interface lists no dynamic listeners",
     fix="check in the Envoy's log whether Consul rejects the token or has no registration of the proxy: {pod_logs}",
 )
-def _detect_no_configuration(evidence: Evidence) -> Detections:
+def _detect_no_configuration(evidence: Evidence) -> Problems:
     for proxy, side, hop in envoys(evidence):
         if not proxy.configured and not proxy.rejected:
             stream = "not connected" if proxy.connected is False else "connected"
             text = f"{proxy.id} in pod {proxy.pod} has no listeners, is {stream} to Consul and has state {proxy.state}"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -38,7 +38,7 @@ def _detect_no_configuration(evidence: Evidence) -> Detections:
     fix="correct what the Envoy reports, such as an escape hatch or Envoy extension in proxy-defaults or "
     "service-defaults, or an upstream's port that is already in use",
 )
-def _detect_rejected(evidence: Evidence) -> Detections:
+def _detect_rejected(evidence: Evidence) -> Problems:
     """Report one error per Envoy.
 
     Errors about other paths are notes, because Envoy keeps reporting an error after its cause is fixed.
@@ -48,7 +48,7 @@ def _detect_rejected(evidence: Evidence) -> Detections:
             error = next((each for each in proxy.rejected if _is_on_path(evidence, hop, each)), proxy.rejected[0])
             text = f"{proxy.id} in pod {proxy.pod} rejects {shorten(error, MAX_ERROR_LENGTH)}"
             severity: Severity | None = None if _is_on_path(evidence, hop, error) else "note"
-            yield Detection(text, side.datacenter, hop, severity=severity)
+            yield Problem(text, side.datacenter, hop, severity=severity)
 
 
 def _is_on_path(evidence: Evidence, hop: Hop, error: str) -> bool:
@@ -71,11 +71,11 @@ def _is_on_path(evidence: Evidence, hop: Hop, error: str) -> bool:
     fix="check in the Envoy's log whether Consul rejects the token or can't be reached: {pod_logs}",
     severity="warning",
 )
-def _detect_disconnected(evidence: Evidence) -> Detections:
+def _detect_disconnected(evidence: Evidence) -> Problems:
     for proxy, side, hop in envoys(evidence):
         if proxy.connected is False and proxy.configured and not side.unknown_tokens and side.consul:
             text = f"{proxy.id} in pod {proxy.pod} is not connected to Consul and uses its last configuration"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)
 
 
 @CAUSES.add(
@@ -86,8 +86,8 @@ def _detect_disconnected(evidence: Evidence) -> Detections:
     fix="wait a minute, then run the trace again: meshkit trace {source_dc}/{source} {destination_dc}/{destination}",
     severity="warning",
 )
-def _detect_warming(evidence: Evidence) -> Detections:
+def _detect_warming(evidence: Evidence) -> Problems:
     for proxy, side, hop in envoys(evidence):
         if proxy.warming:
             text = f"{proxy.id} in pod {proxy.pod} is still initializing {', '.join(proxy.warming[:3])}"
-            yield Detection(text, side.datacenter, hop)
+            yield Problem(text, side.datacenter, hop)

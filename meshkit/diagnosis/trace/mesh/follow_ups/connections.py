@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import get_name, get_value
+from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.pod_problems import read_events
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.follow_ups import logs, network, pods
 from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
-from meshkit.diagnosis.trace.mesh.causes.network import MAX_RTT_S
 from meshkit.diagnosis.trace.mesh.collect.clusters import find_pod
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
@@ -131,7 +131,7 @@ def rule_out_nodes(subject: Subject) -> Conclusion | None:
     """Return a fix without the nodes if both gateways respond quickly within their clusters."""
     keys = (measurement_keys.SOURCE_GATEWAY, measurement_keys.DESTINATION_GATEWAY)
     local = [subject.evidence.measurements.get(key) for key in keys]
-    if all(each and each.rtt_s is not None and each.rtt_s < MAX_RTT_S / 10 for each in local):
+    if all(each and each.rtt_s is not None and each.rtt_s < SLOW_ROUND_TRIP_S / 10 for each in local):
         fix = "ask the network team to find the delay between the clusters. Measure it with: meshkit probe matrix"
         return Conclusion("both gateways respond quickly within their clusters", fix)
     return None

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from meshkit.base.model.problems import Hop
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.follow_ups.pods import list_pods
-from meshkit.diagnosis.trace.hops import Hop
 from meshkit.diagnosis.trace.mesh.causes.nodes import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.findings import is_at_source

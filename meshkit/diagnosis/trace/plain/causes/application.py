@@ -6,9 +6,10 @@ import re
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
 from meshkit.diagnosis.trace.plain.pod.messages import (
@@ -37,10 +38,10 @@ REFUSAL_FIXES = {
 """Fixes for the errors of servers."""
 
 
-def detect_in_application(e: PlainEvidence, text: str) -> Detection:
+def detect_in_application(e: PlainEvidence, text: str) -> Problem:
     """Return a detection whose fix needs no pod if the destination has none."""
     has_pod = e.backend and e.backend.pods
-    return Detection(text, fix="" if has_pod else "search the destination's log for the user agent meshkit-trace")
+    return Problem(text, fix="" if has_pod else "search the destination's log for the user agent meshkit-trace")
 
 
 @CAUSES.add(
@@ -51,9 +52,9 @@ def detect_in_application(e: PlainEvidence, text: str) -> Detection:
     fix="if your clients send bursts, raise the rate limit or the capacity of the application and its proxies",
     severity="suspected",
 )
-def _detect_request_rate_limited(e: PlainEvidence) -> Detections:
+def _detect_request_rate_limited(e: PlainEvidence) -> Problems:
     if e.works_with(Variation.LOW_RATE):
-        yield Detection(f"{e.describe_failures()}; at two requests a second, all succeed")
+        yield Problem(f"{e.describe_failures()}; at two requests a second, all succeed")
 
 
 @CAUSES.add(
@@ -65,7 +66,7 @@ def _detect_request_rate_limited(e: PlainEvidence) -> Detections:
     fix=f"correct what the server reports, and read its log: {LOGS}",
     severity="suspected",
 )
-def _detect_server_refuses(e: PlainEvidence) -> Detections:
+def _detect_server_refuses(e: PlainEvidence) -> Problems:
     second = [each for each in e.variations.get(Variation.SECOND, ()) if "error 1040" in each.reply]
     failure = e.failure or next(iter(second), None)
     if not failure or failure.marker not in (REFUSAL, DOUBTFUL_REFUSAL):
@@ -74,7 +75,7 @@ def _detect_server_refuses(e: PlainEvidence) -> Detections:
     fix = next((fix for pattern, fix in REFUSAL_FIXES.items() if re.search(pattern, failure.reply)), "")
     if failure.marker == DOUBTFUL_REFUSAL and e.protocol == "postgres":
         fix = "name the application's user and database: meshkit trace {caller} postgres://USER@{host}:{port}/DATABASE"
-    yield Detection(text, fix=fix) if fix else detect_in_application(e, text)
+    yield Problem(text, fix=fix) if fix else detect_in_application(e, text)
 
 
 @CAUSES.add(
@@ -85,14 +86,14 @@ def _detect_server_refuses(e: PlainEvidence) -> Detections:
     fix=f"correct the error in the application; for more of its log, run: {LOGS}",
     severity="suspected",
 )
-def _detect_response_error(e: PlainEvidence) -> Detections:
+def _detect_response_error(e: PlainEvidence) -> Problems:
     if (failure := e.failure) and not failure.error and not failure.marker and not e.may_not_connect:
         own = {status for each in e.inside.values() for status in each.statuses}
         if failure.status in own or failure.is_relayed or not e.has_proxy:
             yield _describe_gateway_error(e) or detect_in_application(e, e.describe_failures())
 
 
-def _describe_gateway_error(e: PlainEvidence) -> Detection | None:
+def _describe_gateway_error(e: PlainEvidence) -> Problem | None:
     """Return a detection if the destination pod is a proxy whose own upstream fails."""
     backend = e.backend
     if not backend or not backend.pods or not e.failure or e.failure.status not in UPSTREAM_ERRORS:
@@ -101,13 +102,13 @@ def _describe_gateway_error(e: PlainEvidence) -> Detection | None:
     upstream = e.upstream
     if upstream and upstream.is_unused:
         fix = "restart the proxy, and let it resolve names again; nginx does so only with a resolver and a variable"
-        return Detection(f"{text}; it connects to {upstream}, which no pod or Service has", fix=fix)
+        return Problem(f"{text}; it connects to {upstream}, which no pod or Service has", fix=fix)
     if upstream:
         text += f"; it connects to port {upstream.port} of {upstream}"
         text += ", which has no ready endpoint for that port" if upstream.backend and upstream.backend.is_empty else ""
     address = f"{upstream.address}:{upstream.port}" if upstream else "UPSTREAM"
     fix = f"trace the path from that pod to its upstream: meshkit trace {{source}} {address}"
-    return Detection(
+    return Problem(
         text, fix=fix, names={"source": f"{backend.context}/{backend.namespace}/{get_name(backend.pods[0])}"}
     )
 
@@ -120,7 +121,7 @@ def _describe_gateway_error(e: PlainEvidence) -> Detection | None:
     fix=f"allow more time with --timeout, or find out what the application waits for: {LOGS}",
     severity="suspected",
 )
-def _detect_response_missing(e: PlainEvidence) -> Detections:
+def _detect_response_missing(e: PlainEvidence) -> Problems:
     if e.failure and e.failure.unacknowledged:
         return  # the kernel acknowledges a request even if the application hangs
     is_late = e.failure and (e.failure.error == TIMEOUT or e.failure.status == HTTPStatus.GATEWAY_TIMEOUT)
@@ -139,14 +140,14 @@ def _detect_response_missing(e: PlainEvidence) -> Detections:
     fix=f"correct the error in the application; for more of its log, run: {LOGS}",
     severity="suspected",
 )
-def _detect_response_aborted(e: PlainEvidence) -> Detections:
+def _detect_response_aborted(e: PlainEvidence) -> Problems:
     if (failure := e.failure) and failure.error in (CLOSED, RESET) and failure.stage in ("response", "body"):
         is_direct = e.backend and not e.backend.is_external and not e.has_proxy and failure.error == CLOSED
         if is_direct or any(each.error == CLOSED for each in e.inside.values()):
             yield _suggest_scheme(e) or detect_in_application(e, e.describe_failures())
 
 
-def _suggest_scheme(e: PlainEvidence) -> Detection | None:
+def _suggest_scheme(e: PlainEvidence) -> Problem | None:
     """Return a detection if the server's first bytes or the port's name show which protocol the port serves."""
     spoken = e.failure.protocol if e.failure else ""
     usual = e.usual_scheme if e.usual_scheme not in ("tcp", "http", "https") else ""
@@ -154,7 +155,7 @@ def _suggest_scheme(e: PlainEvidence) -> Detection | None:
     if e.works or e.route or scheme not in SCHEMES or SCHEMES[scheme].protocol == e.protocol:
         return None
     fix = f"use another port, or this port's protocol: meshkit trace {{caller}} {scheme}://{{host}}:{{port}}"
-    return Detection(e.describe_failures(), fix=fix)
+    return Problem(e.describe_failures(), fix=fix)
 
 
 @CAUSES.add(
@@ -165,7 +166,7 @@ def _suggest_scheme(e: PlainEvidence) -> Detection | None:
     fix=f"correct the code that writes the response, or the proxy that rewrites it, and read the log: {LOGS}",
     severity="suspected",
 )
-def _detect_response_invalid(e: PlainEvidence) -> Detections:
+def _detect_response_invalid(e: PlainEvidence) -> Problems:
     if e.failure and e.failure.error == INVALID_HTTP:
         yield detect_in_application(e, e.describe_failures())
 
@@ -178,9 +179,9 @@ def _detect_response_invalid(e: PlainEvidence) -> Detections:
     fix="use the application's HTTP port, also as the Service's targetPort",
     severity="suspected",
 )
-def _detect_response_not_http(e: PlainEvidence) -> Detections:
+def _detect_response_not_http(e: PlainEvidence) -> Problems:
     if e.always_fails("response", NOT_HTTP):
-        yield _suggest_scheme(e) or Detection(e.describe_failures())
+        yield _suggest_scheme(e) or Problem(e.describe_failures())
 
 
 @CAUSES.add(
@@ -191,10 +192,10 @@ def _detect_response_not_http(e: PlainEvidence) -> Detections:
     fix="use a port on which the server or its proxy accepts {protocol}",
     severity="suspected",
 )
-def _detect_response_other_protocol(e: PlainEvidence) -> Detections:
+def _detect_response_other_protocol(e: PlainEvidence) -> Problems:
     if (failure := e.failure) and not e.works and (failure.error == FOREIGN or failure.marker == NOT_GRPC):
         names = {"protocol": TITLES.get(e.protocol, e.scheme)}
-        yield _suggest_scheme(e) or Detection(
+        yield _suggest_scheme(e) or Problem(
             e.describe_failures(), hop="load balancer" if e.route else None, names=names
         )
 
@@ -207,9 +208,9 @@ def _detect_response_other_protocol(e: PlainEvidence) -> Detections:
     fix="give an HTTP/1.1 client another port; for a gRPC client, run: meshkit trace {caller} grpc://{host}:{port}",
     severity="warning",
 )
-def _detect_response_only_http2(e: PlainEvidence) -> Detections:
+def _detect_response_only_http2(e: PlainEvidence) -> Problems:
     if e.target.scheme == "http" and e.protocol in ("grpc", "http2") and e.works:
-        yield Detection(f"HTTP/1.1 fails; with HTTP/2: {e.attempts[-1]}")
+        yield Problem(f"HTTP/1.1 fails; with HTTP/2: {e.attempts[-1]}")
 
 
 @CAUSES.add(
@@ -219,11 +220,11 @@ def _detect_response_only_http2(e: PlainEvidence) -> Detections:
     evidence="the redirects lead to an earlier URL, and set no cookie",
     fix="let the application trust X-Forwarded-Proto from the proxy that ends TLS, or correct the redirect",
 )
-def _detect_redirect_loop(e: PlainEvidence) -> Detections:
+def _detect_redirect_loop(e: PlainEvidence) -> Problems:
     fix = "" if e.scheme == "https" else "correct the redirect in the server"
     if e.failure and e.failure.marker == LOOP:
-        yield Detection(str(e.failure), fix=fix)
+        yield Problem(str(e.failure), fix=fix)
     elif e.is_looping:
-        yield Detection(
+        yield Problem(
             f"the redirects return to an earlier URL: {', '.join([*e.redirects, e.shown_target][:4])}", fix=fix
         )

@@ -5,7 +5,8 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name, kubectl
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import format_range, is_in_range, is_private
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -15,7 +16,7 @@ from meshkit.diagnosis.trace.plain.pod.messages import NO_HOST, NO_ROUTE, REFUSE
 CAUSES = Causes[PlainEvidence]("load balancer")
 
 
-def _detect_route(e: PlainEvidence, problem: str) -> Detections:
+def _detect_route(e: PlainEvidence, problem: str) -> Problems:
     """Report a route's problem only if the responses show it. Controllers can have routes from other sources."""
     is_missing = all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts)
     has_failed = e.failure and (e.failure.status or (problem == "rejected" and e.failure.error != TIMEOUT))
@@ -27,7 +28,7 @@ def _detect_route(e: PlainEvidence, problem: str) -> Detections:
         result = f" ({e.failure or e.attempts[0]})" if e.attempts else ""
         patch = repairs.create_patch(route.context, route.kind, route.manifest, route.correction)
         fix = f"correct the rule's backend: {patch}" if route.correction else ""
-        yield Detection(f"{route}{result}", route.context, names=names, fix=fix)
+        yield Problem(f"{route}{result}", route.context, names=names, fix=fix)
 
 
 @CAUSES.add(
@@ -38,9 +39,9 @@ def _detect_route(e: PlainEvidence, problem: str) -> Detections:
     fix="correct what the Service's events report; without events, install a load balancer controller: "
     "{kubectl} describe service {service}",
 )
-def _detect_load_balancer_pending(e: PlainEvidence) -> Detections:
+def _detect_load_balancer_pending(e: PlainEvidence) -> Problems:
     if e.backend and e.backend.entrance == "load balancer" and not e.target.host:
-        yield Detection(f"{e.backend} has no external address")
+        yield Problem(f"{e.backend} has no external address")
 
 
 @CAUSES.add(
@@ -51,7 +52,7 @@ def _detect_load_balancer_pending(e: PlainEvidence) -> Detections:
     fix="add the address with which the source leaves its network to loadBalancerSourceRanges: "
     "{kubectl} get service {service} -o yaml",
 )
-def _detect_source_range_excludes(e: PlainEvidence) -> Detections:
+def _detect_source_range_excludes(e: PlainEvidence) -> Problems:
     backend = e.first.backend
     own = e.node_addresses
     if not backend or not (ranges := backend.source_ranges) or e.works or not e.may_not_connect or not e.addresses:
@@ -68,7 +69,7 @@ def _detect_source_range_excludes(e: PlainEvidence) -> Detections:
         text = f"{backend} allows {', '.join(ranges)}; the source has {', '.join(own) or 'a public address'}"
         wider = [*ranges, *map(format_range, own)]
         command = repairs.set_service_field(backend, "loadBalancerSourceRanges", wider)
-        yield Detection(text, fix=f"allow the source; its other nodes need ranges too: {command}" if own else "")
+        yield Problem(text, fix=f"allow the source; its other nodes need ranges too: {command}" if own else "")
 
 
 @CAUSES.add(
@@ -79,13 +80,13 @@ def _detect_source_range_excludes(e: PlainEvidence) -> Detections:
     fix="connect to a node with a pod, or set externalTrafficPolicy to Cluster: "
     "{kubectl} get service {service} -o yaml",
 )
-def _detect_entry_node_without_endpoint(e: PlainEvidence) -> Detections:
+def _detect_entry_node_without_endpoint(e: PlainEvidence) -> Problems:
     if (backend := e.backend) and backend.spec.get("externalTrafficPolicy") == "Local" and e.may_not_connect:
         nodes = sorted({each.node or "no node" for each in backend.ready})
         if e.is_remote and nodes and backend.entry_node not in ("", *nodes):
             text = f"connections arrive at node {backend.entry_node}; the endpoints are on {', '.join(nodes)}"
             command = repairs.set_service_field(backend, "externalTrafficPolicy", "Cluster")
-            yield Detection(text, fix=f"connect to a node with a pod, or let all nodes forward: {command}")
+            yield Problem(text, fix=f"connect to a node with a pod, or let all nodes forward: {command}")
 
 
 @CAUSES.add(
@@ -95,7 +96,7 @@ def _detect_entry_node_without_endpoint(e: PlainEvidence) -> Detections:
     evidence="a condition in the object's status is false, or its IngressClass doesn't exist",
     fix="correct what the status reports: {kubectl} describe {kind} {name}",
 )
-def _detect_route_rejected(e: PlainEvidence) -> Detections:
+def _detect_route_rejected(e: PlainEvidence) -> Problems:
     return _detect_route(e, "rejected")
 
 
@@ -106,7 +107,7 @@ def _detect_route_rejected(e: PlainEvidence) -> Detections:
     evidence="the matching rule of the Ingress or HTTPRoute has a dangling reference",
     fix="correct the rule's backend: {kubectl} describe {kind} {name}",
 )
-def _detect_route_backend_missing(e: PlainEvidence) -> Detections:
+def _detect_route_backend_missing(e: PlainEvidence) -> Problems:
     return _detect_route(e, "dangling")
 
 
@@ -117,7 +118,7 @@ def _detect_route_backend_missing(e: PlainEvidence) -> Detections:
     evidence="no rule at this address has the host and the path",
     fix="trace the URL that the application uses, or add a rule: {kubectl} describe {kind} {name}",
 )
-def _detect_route_unmatched(e: PlainEvidence) -> Detections:
+def _detect_route_unmatched(e: PlainEvidence) -> Problems:
     return _detect_route(e, "unmatched")
 
 
@@ -128,7 +129,7 @@ def _detect_route_unmatched(e: PlainEvidence) -> Detections:
     evidence="the request succeeds only with a PROXY header",
     fix="turn the PROXY protocol on in the load balancer or off in the server, and don't bypass the load balancer",
 )
-def _detect_proxy_protocol_expected(e: PlainEvidence) -> Detections:
+def _detect_proxy_protocol_expected(e: PlainEvidence) -> Problems:
     found = e.variations.get(Variation.PROXY_PROTOCOL, [])
     if found and all(each.ok and each.is_answer and each.status != HTTPStatus.BAD_REQUEST for each in found):
-        yield Detection(f"without a PROXY header: {e.attempts[0]}; with it: {found[0]}")
+        yield Problem(f"without a PROXY header: {e.attempts[0]}; with it: {found[0]}")

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_value
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.application import LOGS, detect_in_application
 from meshkit.diagnosis.trace.plain.causes.endpoints import describe_group
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, SLOW_S
+from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES
 from meshkit.diagnosis.trace.plain.pod.messages import TIMEOUT
 from meshkit.diagnosis.trace.plain.watch_log import Phase
 
@@ -30,7 +32,7 @@ THROTTLED_SHARE = 1 / 3
     fix="raise or remove the container's CPU limit",
     severity="warning",
 )
-def _detect_cpu_throttled(e: PlainEvidence) -> Detections:
+def _detect_cpu_throttled(e: PlainEvidence) -> Problems:
     found = e.throttling
     if found and found.waited_s > MIN_SAMPLES * NOTICEABLE_S and found.throttled_s >= THROTTLED_SHARE * found.waited_s:
         text = (
@@ -39,7 +41,7 @@ def _detect_cpu_throttled(e: PlainEvidence) -> Detections:
         )
         command = repairs.patch_server(e, {"name": found.container, "resources": {"limits": {"cpu": None}}})
         fix = command and f"raise the limit, or remove it, which replaces the pods: {command}"
-        yield Detection(text, fix=fix, severity="suspected" if e.failure and e.failure.error == TIMEOUT else "warning")
+        yield Problem(text, fix=fix, severity="suspected" if e.failure and e.failure.error == TIMEOUT else "warning")
 
 
 @CAUSES.add(
@@ -51,7 +53,7 @@ def _detect_cpu_throttled(e: PlainEvidence) -> Detections:
     fix=f"find out what the application waits for, and trace the path to that dependency: {LOGS}",
     severity="warning",
 )
-def _detect_response_slow(e: PlainEvidence) -> Detections:
+def _detect_response_slow(e: PlainEvidence) -> Problems:
     slow = e.slow
     if sum(bool(each.syn_retransmits) for each in e.attempts) >= MIN_SAMPLES or any(_detect_cpu_throttled(e)):
         return
@@ -62,16 +64,16 @@ def _detect_response_slow(e: PlainEvidence) -> Detections:
     phase = "TLS handshakes" if all((each.tls_s or 0) > (each.response_s or 0) for each in slow) else "responses"
     text = f"{len(slow)} of {len(e.all_attempts)} {phase} took up to {max(each.wait_s for each in slow):.1f} s"
     own = e.inside_answer.answer if e.inside_answer else None
-    is_always_slow = all(each.wait_s > SLOW_S for each in e.attempts)
-    if e.route and own and is_always_slow and own.status == slow[0].status and own.wait_s < SLOW_S / 2:
+    is_always_slow = all(each.wait_s > SLOW_RESPONSE_S for each in e.attempts)
+    if e.route and own and is_always_slow and own.status == slow[0].status and own.wait_s < SLOW_STEP_S:
         fix = "remove the delay in the ingress controller, such as a slow authentication service; the pod is fast"
-        yield Detection(f"{text}; without the controller: {own.wait_s:.1f} s", hop="load balancer", fix=fix)
+        yield Problem(f"{text}; without the controller: {own.wait_s:.1f} s", hop="load balancer", fix=fix)
     else:
         yield detect_in_application(e, "; ".join((text, *_list_details(e))))
 
 
 def _list_details(e: PlainEvidence) -> Iterator[str]:
-    if slow := [each for each, found in e.direct.items() if all(attempt.wait_s > SLOW_S for attempt in found)]:
+    if slow := [each for each, found in e.direct.items() if all(attempt.wait_s > SLOW_RESPONSE_S for attempt in found)]:
         yield f"slow: {describe_group(slow, [each for each in e.direct if each not in slow])}"
     ready = e.backend.ready if e.backend else []
     servers = [find_server(each.pod, each.port) for each in ready if each.pod]

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from meshkit.base.kubernetes import get_name
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.endpoints import describe_group, find_failing, find_unreliable, list_others
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Origin
@@ -125,7 +125,7 @@ def _compare_members(e: PlainEvidence) -> Iterator[Difference]:
     fix="find out what sets the failing pod, node or server apart from the one that works",
     severity="suspected",
 )
-def _detect_works_elsewhere(e: PlainEvidence) -> Detections:
+def _detect_works_elsewhere(e: PlainEvidence) -> Problems:
     for each in list_differences(e):
         if each.fix and not e.works:
-            yield Detection(each.text, hop=each.hop, fix=each.fix)
+            yield Problem(each.text, hop=each.hop, fix=each.fix)

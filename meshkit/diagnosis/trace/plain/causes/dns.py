@@ -7,7 +7,8 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import Manifest, get_name, is_ready, kubectl
 from meshkit.base.model.federation import is_address
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing
 from meshkit.diagnosis.trace.plain.causes.forwarders import detect_upstream_failing
@@ -51,7 +52,7 @@ def _cluster_resolves(e: PlainEvidence) -> bool:
     evidence="the DNS server doesn't respond, and no rule allows port 53",
     fix="allow DNS with the NetworkPolicy that the trace prints",
 )
-def _detect_dns_blocked_by_policy(e: PlainEvidence) -> Detections:
+def _detect_dns_blocked_by_policy(e: PlainEvidence) -> Problems:
     for check in (e.dns.egress, e.dns.ingress):
         if check.verdict == "denied" and _has_no_response(e):
             yield detect_denial(check)
@@ -64,11 +65,11 @@ def _detect_dns_blocked_by_policy(e: PlainEvidence) -> Detections:
     evidence="the DNS server doesn't respond, and its Service has no ready endpoint",
     fix="start or repair the DNS pods: {kubectl_all} -n kube-system get deployments,pods",
 )
-def _detect_dns_no_endpoints(e: PlainEvidence) -> Detections:
+def _detect_dns_no_endpoints(e: PlainEvidence) -> Problems:
     if (backend := e.dns.backend) and backend.is_empty and _has_no_response(e):
         stopped = [each for each in backend.workloads if each["spec"].get("replicas") == 0][:1]
         commands = [repairs.create_command(e.context, "scale", "deployment", each, "--replicas=1") for each in stopped]
-        yield Detection(f"{backend} has no ready endpoint", fix=f"start a DNS pod: {commands[0]}" if commands else "")
+        yield Problem(f"{backend} has no ready endpoint", fix=f"start a DNS pod: {commands[0]}" if commands else "")
 
 
 @CAUSES.add(
@@ -78,7 +79,7 @@ def _detect_dns_no_endpoints(e: PlainEvidence) -> Detections:
     evidence="the cluster's DNS Service resolves the full name, and the pod has other servers or search domains",
     fix="set dnsPolicy to {dns_policy} in the pod's template, without a dnsConfig",
 )
-def _detect_dns_pod_settings(e: PlainEvidence) -> Detections:
+def _detect_dns_pod_settings(e: PlainEvidence) -> Problems:
     spec = e.pod["spec"]
     wanted = "ClusterFirstWithHostNet" if spec.get("hostNetwork") else "ClusterFirst"
     # With the wanted policy, dnsConfig only adds servers, so it can't explain why the first server is silent.
@@ -93,7 +94,7 @@ def _detect_dns_pod_settings(e: PlainEvidence) -> Detections:
             patch = json.dumps({"spec": {"template": {"spec": {"dnsPolicy": wanted, "dnsConfig": None}}}})
             command = repairs.create_command(e.context, "patch", e.workload["kind"], e.workload, "-p", patch)
             fix = f"use the cluster's DNS settings, which replaces the pods: {command}"
-        yield Detection(text, names={"dns_policy": wanted}, fix=fix)
+        yield Problem(text, names={"dns_policy": wanted}, fix=fix)
 
 
 @CAUSES.add(
@@ -103,11 +104,11 @@ def _detect_dns_pod_settings(e: PlainEvidence) -> Detections:
     evidence="the DNS server responds without an address, and the Service has the type ExternalName",
     fix="correct the externalName: {kubectl} get service {service} -o yaml",
 )
-def _detect_dns_alias_dangling(e: PlainEvidence) -> Detections:
+def _detect_dns_alias_dangling(e: PlainEvidence) -> Problems:
     if e.backend and (alias := e.backend.spec.get("externalName")) and e.failed_lookup and not _has_no_response(e):
         fix = "use a Service without a selector and an EndpointSlice, because externalName can't be an IP address"
         text = f"{e.backend} refers to {alias}; {describe_lookup(e.failed_lookup)}"
-        yield Detection(text, fix=fix if is_address(alias) else "")
+        yield Problem(text, fix=fix if is_address(alias) else "")
 
 
 @CAUSES.add(
@@ -117,7 +118,7 @@ def _detect_dns_alias_dangling(e: PlainEvidence) -> Detections:
     evidence="the pod is missing or not ready, or its hostname and subdomain don't form the name",
     fix="give the Service a ready pod with this hostname and subdomain: {kubectl} get pods,statefulsets",
 )
-def _detect_dns_pod_record_missing(e: PlainEvidence) -> Detections:
+def _detect_dns_pod_record_missing(e: PlainEvidence) -> Problems:
     service = e.parent
     name = e.target.host.partition(".")[0]
     if not service or service.pods is None or e.backend or _has_no_response(e) or _cluster_resolves(e):
@@ -127,20 +128,20 @@ def _detect_dns_pod_record_missing(e: PlainEvidence) -> Detections:
     if not pod:
         if service.spec.get("clusterIP") == "None":
             fix = "use the name of an existing pod, or add replicas: {kubectl} get pods,statefulsets"
-            yield Detection(f"{service} selects no pod with the hostname {name}", names=names, fix=fix)
+            yield Problem(f"{service} selects no pod with the hostname {name}", names=names, fix=fix)
     elif (other := pod["spec"].get("subdomain", "")) != service.name and (owners := _list_stateful_sets(pod)):
         fix = (
             f"delete StatefulSet {owners[0]} with --cascade=orphan, create it with serviceName {service.name}, and "
             "restart its pods; Kubernetes can't change that field"
         )
-        yield Detection(f"StatefulSet {owners[0]} has the serviceName {other or 'none'}, not {service.name}", fix=fix)
+        yield Problem(f"StatefulSet {owners[0]} has the serviceName {other or 'none'}, not {service.name}", fix=fix)
     elif (pod["spec"].get("hostname"), pod["spec"].get("subdomain")) != (name, service.name):
         fix = "set these values as hostname and subdomain in the pod's spec"
-        yield Detection(f"pod {get_name(pod)} needs the hostname {name} and the subdomain {service.name}", fix=fix)
+        yield Problem(f"pod {get_name(pod)} needs the hostname {name} and the subdomain {service.name}", fix=fix)
     elif not is_ready(pod) and not service.spec.get("publishNotReadyAddresses"):
         command = repairs.set_service_field(service, "publishNotReadyAddresses", value=True)
         fix = f"make the pod ready; if it needs its name for that, publish unready pods: {command}"
-        yield Detection(f"pod {get_name(pod)} {describe_state(pod)}", fix=fix)
+        yield Problem(f"pod {get_name(pod)} {describe_state(pod)}", fix=fix)
 
 
 def _list_stateful_sets(pod: Manifest) -> list[str]:
@@ -154,7 +155,7 @@ def _list_stateful_sets(pod: Manifest) -> list[str]:
     evidence="the DNS server has no address for the name with any search domain",
     fix="correct the name, or add the record to a zone that the cluster's DNS server can read",
 )
-def _detect_dns_name_unknown(e: PlainEvidence) -> Detections:
+def _detect_dns_name_unknown(e: PlainEvidence) -> Problems:
     is_empty = e.backend and not e.backend.is_external and not e.backend.ready  # a headless Service without pods
     if not e.failed_lookup or not _is_unknown(e) or is_empty or any(_detect_dns_pod_record_missing(e)):
         return
@@ -171,7 +172,7 @@ def _detect_dns_name_unknown(e: PlainEvidence) -> Detections:
         fix = f"use the name {name}.{namespace}"
         if context != e.context:
             fix = "use an address that works across clusters; to find one, run: meshkit trace {caller} {destination}"
-    yield Detection(text, fix=fix, names={"destination": f"{next(iter(e.namesakes), '')}:{e.target.port}"})
+    yield Problem(text, fix=fix, names={"destination": f"{next(iter(e.namesakes), '')}:{e.target.port}"})
 
 
 def _has_wrong_domain(host: str, lookup: Lookup) -> bool:
@@ -188,13 +189,13 @@ def _has_wrong_domain(host: str, lookup: Lookup) -> bool:
     fix=f"let the cluster's DNS forward this zone to a server that its pods can reach: {LOGS}",
     severity="suspected",
 )
-def _detect_dns_server_error(e: PlainEvidence) -> Detections:
+def _detect_dns_server_error(e: PlainEvidence) -> Problems:
     if e.failed_lookup and e.failed_lookup.error in SERVER_ERRORS and not _is_unknown(e):
         answers = e.forwarding.answers if e.forwarding else {}
         working = [
             f"its upstream {server} answers the source pod" for server, found in answers.items() if found[0].addresses
         ]
-        yield Detection("; ".join((describe_lookup(e.failed_lookup), *working)))
+        yield Problem("; ".join((describe_lookup(e.failed_lookup), *working)))
 
 
 @CAUSES.add(
@@ -204,7 +205,7 @@ def _detect_dns_server_error(e: PlainEvidence) -> Detections:
     evidence="the request succeeds at the address that DNS has for the name itself",
     fix="correct hostAliases in the pod's template, or end the name with a dot",
 )
-def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
+def _detect_dns_name_shadowed(e: PlainEvidence) -> Problems:
     if e.works_with(Variation.OTHER_ADDRESS):
         origin = "/etc/hosts" if e.lookups[0].from_hosts else f"with a search domain, {e.lookups[0].names[-1]}"
         fix = "correct hostAliases in the pod's template" if e.lookups[0].from_hosts else "end the name with a dot"
@@ -212,12 +213,12 @@ def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
         problem = "whose certificate is invalid" if e.works else "which fails"
         if e.hidden_address:
             problem = f"which responds with {e.attempts[0]}"
-        yield Detection(f"{origin} has {e.addresses[0]}, {problem}; DNS has {working}, which works", fix=fix)
+        yield Problem(f"{origin} has {e.addresses[0]}, {problem}; DNS has {working}, which works", fix=fix)
     elif e.hidden_address and not e.lookups[0].from_hosts:
         text = (
             f"{e.lookups[0].names[-1]} at {e.addresses[0]} answers, but {e.target.host} itself has {e.hidden_address}"
         )
-        yield Detection(f"with a search domain, {text}", fix="end the name with a dot", severity="warning")
+        yield Problem(f"with a search domain, {text}", fix="end the name with a dot", severity="warning")
 
 
 @CAUSES.add(
@@ -228,14 +229,14 @@ def _detect_dns_name_shadowed(e: PlainEvidence) -> Detections:
     fix="remove the address from the DNS record, or trace it: meshkit trace {caller} {destination}",
     severity="suspected",
 )
-def _detect_dns_address_dead(e: PlainEvidence) -> Detections:
+def _detect_dns_address_dead(e: PlainEvidence) -> Problems:
     if e.direct and find_failing(e):
         return  # the records of a headless Service only follow its endpoints
     dead = {each.address for each in e.failures}
     alive = {each.address for each in e.attempts if each.ok}
     if e.lookups and len(e.failures) > len(dead) and alive and not dead & alive:
         names = {"destination": str(replace(e.target, host=min(dead)))}
-        yield Detection(f"{', '.join(sorted(dead))} fails ({e.failure}); {', '.join(sorted(alive))} works", names=names)
+        yield Problem(f"{', '.join(sorted(dead))} fails ({e.failure}); {', '.join(sorted(alive))} works", names=names)
 
 
 def describe_lookup(lookup: Lookup) -> str:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.dns import LOGS
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import SLOW_S
 from meshkit.diagnosis.trace.plain.watch_log import Phase
 
 CAUSES = Causes[PlainEvidence]("dns")
@@ -20,18 +21,18 @@ SEARCH_S = 0.1
     fix=f"add replicas or CPU to the DNS servers, which respond late or with errors: {LOGS}",
     severity="warning",
 )
-def _detect_dns_unreliable(e: PlainEvidence) -> Detections:
+def _detect_dns_unreliable(e: PlainEvidence) -> Problems:
     bad = [each for each in e.lookups if each.error or each.silent]
     if e.failed_lookup:
         return
     # The first lookup can be slow once, because it fills caches.
     has_loss = any(each.has_lost_query for each in e.lookups[1:])
     if text := e.describe_watched(Phase.LOOKUP):
-        yield Detection(text, fix=_advise_on_retries(e))
+        yield Problem(text, fix=_advise_on_retries(e))
     elif len(bad) > 1 or has_loss or any(each.error for each in bad):
         why = bad[0].error or f"no response from {bad[0].silent[0]} within a second"
         text = f"{len(bad)} of {len(e.lookups)} lookups failed or needed a retry ({why})"
-        yield Detection(text, fix=_advise_on_retries(e))
+        yield Problem(text, fix=_advise_on_retries(e))
 
 
 def _advise_on_retries(e: PlainEvidence) -> str:
@@ -54,11 +55,11 @@ def _advise_on_retries(e: PlainEvidence) -> str:
     fix="end the name with a dot, or set the option ndots to 1 in the pod's dnsConfig",
     severity="warning",
 )
-def _detect_dns_search_overhead(e: PlainEvidence) -> Detections:
+def _detect_dns_search_overhead(e: PlainEvidence) -> Problems:
     best = min((each for each in e.lookups if each.addresses), key=lambda each: each.search_s, default=None)
     if best and best.names[1:] and best.names[-1] == e.target.host and not e.target.host.endswith(".cluster.local"):
         text = f"{len(best.names) - 1} other names are tried first, which takes {1000 * best.search_s:.0f} ms"
-        yield Detection(text, severity="warning" if best.search_s > SEARCH_S else "note")
+        yield Problem(text, severity="warning" if best.search_s > SEARCH_S else "note")
 
 
 @CAUSES.add(
@@ -69,7 +70,7 @@ def _detect_dns_search_overhead(e: PlainEvidence) -> Detections:
     fix=f"add replicas or CPU to the DNS servers, or run a DNS cache on each node: {LOGS}",
     severity="warning",
 )
-def _detect_dns_slow(e: PlainEvidence) -> Detections:
+def _detect_dns_slow(e: PlainEvidence) -> Problems:
     fastest_s = min((each.took_s for each in e.lookups if not each.silent), default=0)
-    if not e.failed_lookup and fastest_s > SLOW_S / 2:
-        yield Detection(f"the fastest of {len(e.lookups)} lookups took {fastest_s:.1f} s")
+    if not e.failed_lookup and fastest_s > SLOW_STEP_S:
+        yield Problem(f"the fastest of {len(e.lookups)} lookups took {fastest_s:.1f} s")

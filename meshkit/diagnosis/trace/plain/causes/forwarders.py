@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.causes.policies import detect_denial
 from meshkit.diagnosis.trace.plain.circumstances import Forwarding
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import SLOW_S
 from meshkit.diagnosis.trace.plain.pod.messages import NO_DATA, NXDOMAIN, Lookup
 
 CAUSES = Causes[PlainEvidence]("dns")
@@ -22,7 +23,7 @@ CAUSES = Causes[PlainEvidence]("dns")
     evidence="the source pod asks each server in the settings of CoreDNS; this is only a note while CoreDNS avoids it",
     fix="repair {server}, or stop forwarding to it: {kubectl_all} -n kube-system get configmap {name} -o yaml",
 )
-def detect_upstream_failing(e: PlainEvidence) -> Detections:
+def detect_upstream_failing(e: PlainEvidence) -> Problems:
     """Yield the faulty servers. If no server has the name, the name is wrong instead."""
     if not (forwarding := e.forwarding):
         return
@@ -38,7 +39,7 @@ def detect_upstream_failing(e: PlainEvidence) -> Detections:
     results = "; ".join([*(f"{server} {fault}" for server, fault in faults.items()), *good])
     text = f"the cluster's DNS forwards {forwarding.name} to {', '.join(answers)}; {results}"
     names = {"server": f"DNS server {', '.join(faults)}", "name": forwarding.config_map}
-    yield Detection(text, names=names, severity=_choose_severity(e, forwarding, disagrees=bool(disagreeing)))
+    yield Problem(text, names=names, severity=_choose_severity(e, forwarding, disagrees=bool(disagreeing)))
 
 
 def _choose_severity(e: PlainEvidence, forwarding: Forwarding, *, disagrees: bool) -> Severity:
@@ -58,7 +59,7 @@ def _describe_fault(lookups: Sequence[Lookup]) -> str:
     if all(each.error not in ("", NXDOMAIN, NO_DATA) for each in lookups):
         return f"fails ({lookups[0].error})"
     fastest_s = min(each.took_s for each in lookups)
-    return f"takes {fastest_s:.1f} s" if fastest_s > SLOW_S / 2 else ""
+    return f"takes {fastest_s:.1f} s" if fastest_s > SLOW_STEP_S else ""
 
 
 def _find_disagreeing(forwarding: Forwarding) -> dict[str, str]:

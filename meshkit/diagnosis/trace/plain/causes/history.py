@@ -5,7 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart
@@ -28,11 +29,11 @@ DELAY_S = 10
     fix="remove the reason for the exit, which the trace names",
     severity="warning",
 )
-def _detect_container_restarted(e: PlainEvidence) -> Detections:
+def _detect_container_restarted(e: PlainEvidence) -> Problems:
     for each in sorted(e.restarts, key=lambda each: (not _is_serious(each), each.restart.age))[:MAX_RESTARTS]:
         text = "; ".join(filter(None, (str(each.restart), each.failed_probe)))
         fix = f"{_advise(each)}: {each.restart.create_log_command(each.context)}"
-        yield Detection(text, each.context, each.hop, fix=fix, severity="warning" if _is_serious(each) else "note")
+        yield Problem(text, each.context, each.hop, fix=fix, severity="warning" if _is_serious(each) else "note")
 
 
 def _is_serious(found: PathRestart) -> bool:
@@ -62,10 +63,10 @@ def _advise(found: PathRestart) -> str:
     fix="let the pods serve for some seconds after their deletion, with a preStop sleep",
     severity="warning",
 )
-def _detect_rollout_without_delay(e: PlainEvidence) -> Detections:
+def _detect_rollout_without_delay(e: PlainEvidence) -> Problems:
     if (abrupt := list_abrupt(e)) and not e.departed:
         text = f"endpoints were replaced during the watch, and have no preStop delay: {', '.join(map(str, abrupt[:3]))}"
-        yield Detection(text, fix=add_delay(e, abrupt[0]))
+        yield Problem(text, fix=add_delay(e, abrupt[0]))
 
 
 def list_abrupt(e: PlainEvidence) -> list[Endpoint]:

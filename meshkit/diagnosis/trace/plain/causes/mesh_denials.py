@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
-from meshkit.diagnosis.trace.cause import Detection
+from meshkit.base.model.problems import Problem
 from meshkit.diagnosis.trace.plain.authorization import Authorization
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -11,13 +11,13 @@ from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 KIND = "authorizationpolicy.security.istio.io"
 
 
-def explain_denial(e: PlainEvidence) -> Detection:
+def explain_denial(e: PlainEvidence) -> Problem:
     """Return the detection of a request that a mesh's proxy denied."""
     found = e.authorization
     if not found or not e.backend or not found.policies:
-        return Detection(e.describe_failures())
+        return Problem(e.describe_failures())
     text, fix = _explain(found, e.backend.context)
-    return Detection(f"{e.describe_failures()}; {text}", fix=fix)
+    return Problem(f"{e.describe_failures()}; {text}", fix=fix)
 
 
 def _explain(found: Authorization, context: str) -> tuple[str, str]:

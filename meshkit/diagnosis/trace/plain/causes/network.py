@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing, has_overflow
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, SLOW_S, Variation
+from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.diagnosis.trace.plain.pod.messages import NO_HOST, NO_PORT, NO_ROUTE, REFUSED, RESET, TIMEOUT
 from meshkit.diagnosis.trace.plain.watch_log import Phase
 
@@ -36,10 +38,10 @@ def _is_capped(e: PlainEvidence) -> bool:
     evidence="the cluster's pod or Service range contains the address, but the destination is not there",
     fix="use a current address; if two networks have overlapping ranges, connect through a load balancer",
 )
-def _detect_address_in_own_range(e: PlainEvidence) -> Detections:
+def _detect_address_in_own_range(e: PlainEvidence) -> Problems:
     if e.own_range and (e.first.backend or e.always_fails("connect", TIMEOUT, NO_HOST, NO_ROUTE)):
         owner = f"{e.first.backend} is in {e.first.backend.context}" if e.first.backend else "no pod or Service has it"
-        yield Detection(f"{e.addresses[0]} is in {e.own_range} of {e.context}, but {owner}")
+        yield Problem(f"{e.addresses[0]} is in {e.own_range} of {e.context}, but {owner}")
 
 
 @CAUSES.add(
@@ -49,12 +51,12 @@ def _detect_address_in_own_range(e: PlainEvidence) -> Detections:
     evidence="the address is a cluster IP, or a pod's address to which the source has no route",
     fix="give the Service a load balancer or an Ingress, or route the pod ranges between the clusters",
 )
-def _detect_address_not_routed(e: PlainEvidence) -> Detections:
+def _detect_address_not_routed(e: PlainEvidence) -> Problems:
     backend = e.first.backend
     if backend and e.is_remote and not backend.is_external and e.always_fails("connect", NO_ROUTE, TIMEOUT):
         is_virtual = backend.entrance == "cluster IP" and not e.arrives and e.leg.is_allowed
         if is_virtual or e.always_fails("connect", NO_ROUTE):
-            yield Detection(f"{e.addresses[0]} is a {backend.entrance} in {backend.context} ({e.failure})")
+            yield Problem(f"{e.addresses[0]} is a {backend.entrance} in {backend.context} ({e.failure})")
 
 
 @CAUSES.add(
@@ -66,17 +68,17 @@ def _detect_address_not_routed(e: PlainEvidence) -> Detections:
     fix="check the address, then the routes and reject rules of the nodes, the network and the VPN",
     severity="suspected",
 )
-def _detect_no_route(e: PlainEvidence) -> Detections:
+def _detect_no_route(e: PlainEvidence) -> Problems:
     if e.failed_lookup and e.failed_lookup.error == NO_ROUTE:
         fix = "check the pod's routes, the network plugin on node {node}, and the name server's address"
-        yield Detection(f"the pod has no route to name server {', '.join(e.failed_lookup.servers)}", hop="dns", fix=fix)
+        yield Problem(f"the pod has no route to name server {', '.join(e.failed_lookup.servers)}", hop="dns", fix=fix)
     is_reached = e.arrives or _has_other_port(e)
     direct = {attempt.error for each, found in e.direct.items() if each.pod for attempt in found}
     # Inside a cluster, a Service without rules causes the same error, but its pods respond. Nodes limit ICMP errors.
     needs_route = e.is_remote or (direct and direct <= {NO_ROUTE, TIMEOUT} and e.always_fails("connect", NO_ROUTE))
     if needs_route and e.always_fails("connect", NO_ROUTE, NO_HOST) and not is_reached and e.leg.is_allowed:
         last = f"; the last router is {e.routers[-1]}" if e.routers else ""
-        yield Detection(f"{e.addresses[0]}: {e.failure}{last}")
+        yield Problem(f"{e.addresses[0]}: {e.failure}{last}")
 
 
 @CAUSES.add(
@@ -86,7 +88,7 @@ def _detect_no_route(e: PlainEvidence) -> Detections:
     evidence="the destination has half-open connections from the trace, or gets an ICMP error for each reply",
     fix="add a route back to {pod_address} or masquerade that address, and check stateless firewalls for the replies",
 )
-def _detect_replies_lost(e: PlainEvidence) -> Detections:
+def _detect_replies_lost(e: PlainEvidence) -> Problems:
     if not e.always_fails("connect", TIMEOUT) or has_overflow(e):
         return
     pods = [(each.before, each.after) for each in e.inside.values() if each.before and each.after]
@@ -96,9 +98,9 @@ def _detect_replies_lost(e: PlainEvidence) -> Detections:
     is_own = sum(port in ports or is_private(address) for address, port in half_open) >= len(e.attempts) / 2
     rejected = sum(min(each.count("InDestUnreachs"), each.count("ListenDrops")) for each in e.inside.values())
     if is_own:
-        yield Detection(f"the destination replied to {len(half_open)} connections, and no reply arrived")
+        yield Problem(f"the destination replied to {len(half_open)} connections, and no reply arrived")
     elif rejected >= MIN_SAMPLES:
-        yield Detection(f"a router returned {rejected} of the destination's replies as unreachable")
+        yield Problem(f"a router returned {rejected} of the destination's replies as unreachable")
 
 
 @CAUSES.add(
@@ -111,13 +113,13 @@ def _detect_replies_lost(e: PlainEvidence) -> Detections:
     "checks",
     severity="suspected",
 )
-def _detect_port_filtered(e: PlainEvidence) -> Detections:
+def _detect_port_filtered(e: PlainEvidence) -> Problems:
     if not _has_other_port(e) or not _is_unexplained(e) or e.addresses[0] in e.routers:
         return  # an address that forwards this port can have outdated targets, or NetworkPolicies behind it
     if e.always_fails("connect", TIMEOUT) or (e.always_fails("connect", NO_HOST) and not e.arrives):
         text = f"port {e.target.port} of {e.addresses[0]} fails ({e.failure}), and another port responds"
         text += f"; routers: {' '.join(e.routers)}" if e.routers else ""
-        yield Detection(text if e.backend else f"{text}; to rule out a cluster's policies, add it with --context")
+        yield Problem(text if e.backend else f"{text}; to rule out a cluster's policies, add it with --context")
 
 
 @CAUSES.add(
@@ -127,12 +129,12 @@ def _detect_port_filtered(e: PlainEvidence) -> Detections:
     evidence="a large request times out, and succeeds in small packets",
     fix="lower the MTU of the pod network or clamp the TCP MSS on the tunnel, and allow ICMP type 3 code 4",
 )
-def _detect_large_packets_dropped(e: PlainEvidence) -> Detections:
+def _detect_large_packets_dropped(e: PlainEvidence) -> Problems:
     large = e.variations.get(Variation.LARGE, [])
     hangs = large and all(each.error == TIMEOUT and each.stage != "connect" for each in large)
     if hangs and e.works_with(Variation.SMALL_PACKETS) and not (e.works and e.failures):
         text = "requests time out with full-size packets, and succeed with small packets"
-        yield Detection(text, severity="warning" if e.works else "error")
+        yield Problem(text, severity="warning" if e.works else "error")
 
 
 @CAUSES.add(
@@ -142,11 +144,11 @@ def _detect_large_packets_dropped(e: PlainEvidence) -> Detections:
     evidence="the same address responds to a handshake without the name",
     fix="allow {host} in firewalls that inspect TLS, and check proxies that route by server name",
 )
-def _detect_tls_name_filtered(e: PlainEvidence) -> Detections:
+def _detect_tls_name_filtered(e: PlainEvidence) -> Problems:
     unnamed = e.variations.get(Variation.NO_SERVER_NAME, [])
     responds = unnamed and all(each.tls_s or "ALERT" in each.error for each in unnamed)
     if responds and e.always_fails("tls", TIMEOUT, RESET) and not e.works_with(Variation.SMALL_PACKETS):
-        yield Detection(f"with the name {e.target.host}: {e.failure}; without a name, the server responds")
+        yield Problem(f"with the name {e.target.host}: {e.failure}; without a name, the server responds")
 
 
 @CAUSES.add(
@@ -157,10 +159,10 @@ def _detect_tls_name_filtered(e: PlainEvidence) -> Detections:
     fix="add SNAT ports or addresses to the NAT gateway, check the firewalls' connection limits, or reuse connections",
     severity="warning",
 )
-def _detect_connections_capped(e: PlainEvidence) -> Detections:
+def _detect_connections_capped(e: PlainEvidence) -> Problems:
     if e.plateau and _is_capped(e):
         text = f"with {e.plateau.opened} open connections, no further one succeeds ({e.plateau.error})"
-        yield Detection(text, severity="suspected" if e.failure and e.failure.stage == "connect" else "warning")
+        yield Problem(text, severity="suspected" if e.failure and e.failure.stage == "connect" else "warning")
 
 
 @CAUSES.add(
@@ -171,10 +173,10 @@ def _detect_connections_capped(e: PlainEvidence) -> Detections:
     fix="send TCP keepalives more often, or raise the idle timeout of the load balancer or NAT gateway",
     severity="warning",
 )
-def _detect_idle_connections_dropped(e: PlainEvidence) -> Detections:
+def _detect_idle_connections_dropped(e: PlainEvidence) -> Problems:
     idle = e.variations.get(Variation.IDLE, [])
     if idle and all(each.stage == "idle" and each.error in (TIMEOUT, RESET) for each in idle):
-        yield Detection(f"connections don't survive a pause of {e.options.idle_s:g} s ({idle[0].error})")
+        yield Problem(f"connections don't survive a pause of {e.options.idle_s:g} s ({idle[0].error})")
 
 
 @CAUSES.add(
@@ -185,14 +187,14 @@ def _detect_idle_connections_dropped(e: PlainEvidence) -> Detections:
     fix="check the links and the VPN for loss, and the nodes and NAT gateways for full connection tables",
     severity="warning",
 )
-def _detect_handshakes_lost(e: PlainEvidence) -> Detections:
+def _detect_handshakes_lost(e: PlainEvidence) -> Problems:
     lost = sum(bool(each.syn_retransmits) for each in e.attempts)
     if lost >= MIN_SAMPLES and not has_overflow(e) and not find_failing(e) and not _is_capped(e) and e.leg.is_allowed:
         explains = e.works and e.failures and all(each.error == TIMEOUT for each in e.failures)
         text = f"{lost} of {len(e.attempts)} handshakes needed a retransmission"
-        yield Detection(text, severity="suspected" if explains else "warning")
+        yield Problem(text, severity="suspected" if explains else "warning")
     elif lost < MIN_SAMPLES and (text := e.describe_watched(Phase.CONNECT)):
-        yield Detection(text)
+        yield Problem(text)
 
 
 @CAUSES.add(
@@ -203,6 +205,6 @@ def _detect_handshakes_lost(e: PlainEvidence) -> Detections:
     fix="check the VPN and the routes for detours and full queues",
     severity="warning",
 )
-def _detect_round_trip_slow(e: PlainEvidence) -> Detections:
-    if (fastest_s := min((each.connect_s for each in e.attempts if each.connect_s), default=0)) > SLOW_S / 2:
-        yield Detection(f"the fastest handshake took {1000 * fastest_s:.0f} ms")
+def _detect_round_trip_slow(e: PlainEvidence) -> Problems:
+    if (fastest_s := min((each.connect_s for each in e.attempts if each.connect_s), default=0)) > SLOW_STEP_S:
+        yield Problem(f"the fastest handshake took {1000 * fastest_s:.0f} ms")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.differences import has_worked
 from meshkit.diagnosis.trace.plain.causes.endpoints import has_overflow
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -46,7 +47,7 @@ def find_crossing(e: PlainEvidence) -> Crossing | None:
     fix="allow TCP port {port} between the nodes in their security group or firewall",
     severity="suspected",
 )
-def _detect_blocked_between_nodes(e: PlainEvidence) -> Detections:
+def _detect_blocked_between_nodes(e: PlainEvidence) -> Problems:
     worked = {origin.kind: has_worked(found) for origin, found in e.origins.items()}
     crossing = find_crossing(e)
     if not crossing or not worked.get("destination node") or worked.get("pod") or has_overflow(e):
@@ -57,7 +58,7 @@ def _detect_blocked_between_nodes(e: PlainEvidence) -> Detections:
     text = f"{endpoint} is reachable on port {endpoint.port} from its node {endpoint.node}, but not from node {node}"
     others = e.variations.get(Variation.UNUSED_PORT, ())
     if any(each.stage != "connect" or each.error == REFUSED for each in others):
-        yield Detection(f"{text}; packets to another port arrive", names={"port": str(endpoint.port)})
+        yield Problem(f"{text}; packets to another port arrive", names={"port": str(endpoint.port)})
     else:
         fix = f"allow the pod network's traffic, including TCP port {endpoint.port}, between {node} and {endpoint.node}"
-        yield Detection(text + ("; packets to another port get lost too" if others else ""), fix=fix)
+        yield Problem(text + ("; packets to another port get lost too" if others else ""), fix=fix)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from meshkit.base.kubernetes import get_containers, get_name, is_ready
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import (
     REVISION,
@@ -30,8 +31,8 @@ from meshkit.diagnosis.trace.sockets import Sockets
 CAUSES = Causes[PlainEvidence]("destination pod")
 
 
-def _detect(endpoint: Endpoint, text: str) -> Detection:
-    return Detection(f"{endpoint} {text}", names={"pod": get_name(endpoint.pod)} if endpoint.pod else {})
+def _detect(endpoint: Endpoint, text: str) -> Problem:
+    return Problem(f"{endpoint} {text}", names={"pod": get_name(endpoint.pod)} if endpoint.pod else {})
 
 
 @CAUSES.add(
@@ -41,11 +42,11 @@ def _detect(endpoint: Endpoint, text: str) -> Detection:
     evidence="the selector matches pods, but Kubernetes reports none of them as ready",
     fix="correct what the pod's state and events report: {kubectl} describe pod {pod}",
 )
-def _detect_destination_not_ready(e: PlainEvidence) -> Detections:
+def _detect_destination_not_ready(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and backend.pods:
         pod = backend.pods[0]
         if not any(is_ready(each) and "deletionTimestamp" not in each["metadata"] for each in backend.pods):
-            yield Detection(f"0 of {len(backend.pods)} pods are ready; pod {get_name(pod)} {describe_state(pod)}")
+            yield Problem(f"0 of {len(backend.pods)} pods are ready; pod {get_name(pod)} {describe_state(pod)}")
 
 
 @CAUSES.add(
@@ -55,18 +56,18 @@ def _detect_destination_not_ready(e: PlainEvidence) -> Detections:
     evidence="a pod that was ready terminated when the requests failed, or its application exited",
     fix="let the pods serve for some seconds after their deletion, for example with a preStop sleep",
 )
-def _detect_destination_terminated(e: PlainEvidence) -> Detections:
+def _detect_destination_terminated(e: PlainEvidence) -> Problems:
     if e.departed and e.works and e.failure and (e.failure.error or e.may_not_connect):
         text = f"{e.describe_failures()} while pod {', '.join(e.departed[:3])} terminated"
         if abrupt := list_abrupt(e):
-            yield Detection(f"{text}; the replaced endpoints have no preStop delay", fix=add_delay(e, abrupt[0]))
+            yield Problem(f"{text}; the replaced endpoints have no preStop delay", fix=add_delay(e, abrupt[0]))
         else:
-            yield Detection(text, fix="lengthen the pods' preStop delay and their terminationGracePeriodSeconds")
+            yield Problem(text, fix="lengthen the pods' preStop delay and their terminationGracePeriodSeconds")
     elif e.exited and e.failure and (e.failure.error or e.may_not_connect):
         pod, how = next(iter(e.exited.items()))
         advice = "raise the container's memory limit" if OUT_OF_MEMORY in how else "remove the reason for the exit"
         fix = f"{advice}: {{kubectl}} describe pod {{pod}}"
-        yield Detection(f"{e.describe_failures()}; in pod {pod}, {how}", fix=fix, names={"pod": pod})
+        yield Problem(f"{e.describe_failures()}; in pod {pod}, {how}", fix=fix, names={"pod": pod})
 
 
 @CAUSES.add(
@@ -76,7 +77,7 @@ def _detect_destination_terminated(e: PlainEvidence) -> Detections:
     evidence="the pod's socket table has the port, but not for the pod's address",
     fix="make the application listen on 0.0.0.0 or ::, as with PostgreSQL's listen_addresses or MySQL's bind-address",
 )
-def _detect_destination_loopback_only(e: PlainEvidence) -> Detections:
+def _detect_destination_loopback_only(e: PlainEvidence) -> Problems:
     if deaf := find_deaf(e):
         endpoint, sockets = next(iter(deaf.items()))
         if bound := sockets.get_bound(endpoint.port):
@@ -91,7 +92,7 @@ def _detect_destination_loopback_only(e: PlainEvidence) -> Detections:
     fix="correct the port or the Service's targetPort, or start the application: "
     "{kubectl} logs {pod} --all-containers --tail 50",
 )
-def _detect_destination_not_listening(e: PlainEvidence) -> Detections:
+def _detect_destination_not_listening(e: PlainEvidence) -> Problems:
     if deaf := find_deaf(e):
         endpoint, sockets = next(iter(deaf.items()))
         if sockets.get_bound(endpoint.port):
@@ -141,7 +142,7 @@ def _correct_port(e: PlainEvidence, endpoint: Endpoint, sockets: Sockets) -> str
     evidence="the pod's counter ListenOverflows rises during the requests",
     fix="find out why the application is blocked, or add replicas: {kubectl} logs {pod} --all-containers --tail 50",
 )
-def _detect_accept_queue_full(e: PlainEvidence) -> Detections:
+def _detect_accept_queue_full(e: PlainEvidence) -> Problems:
     delayed = sum(bool(each.error == TIMEOUT or each.syn_retransmits) for each in e.attempts)
     for endpoint, inside in e.inside.items():
         if (count := inside.count("ListenOverflows")) and (delayed > 1 or (e.plateau and e.plateau.error)):
@@ -156,9 +157,9 @@ def _detect_accept_queue_full(e: PlainEvidence) -> Detections:
     evidence="a PeerAuthentication sets STRICT for the pod's port",
     fix="add the source to the mesh, or set the port's mode to PERMISSIVE",
 )
-def _detect_istio_mtls_required(e: PlainEvidence) -> Detections:
+def _detect_istio_mtls_required(e: PlainEvidence) -> Problems:
     if e.strict_mtls and find_mesh(e.pod) != "Istio" and (not e.failure or e.failure.error in (RESET, CLOSED)):
-        yield Detection(f"{e.strict_mtls} sets STRICT, and pod {get_name(e.pod)} has no Istio proxy")
+        yield Problem(f"{e.strict_mtls} sets STRICT, and pod {get_name(e.pod)} has no Istio proxy")
 
 
 @CAUSES.add(
@@ -168,7 +169,7 @@ def _detect_istio_mtls_required(e: PlainEvidence) -> Detections:
     evidence="the response is the denial of Envoy or of Linkerd's proxy",
     fix="trace the path that the application uses with --path, or allow the source in the mesh's AuthorizationPolicy",
 )
-def _detect_mesh_policy_denies(e: PlainEvidence) -> Detections:
+def _detect_mesh_policy_denies(e: PlainEvidence) -> Problems:
     if e.failure and e.failure.marker == MESH_DENIED and not e.lacks_sidecar:
         yield explain_denial(e)
 
@@ -182,12 +183,12 @@ def _detect_mesh_policy_denies(e: PlainEvidence) -> Detections:
     "{kubectl} get services,pods --show-labels",
     severity="warning",
 )
-def _detect_endpoint_roles_differ(e: PlainEvidence) -> Detections:
+def _detect_endpoint_roles_differ(e: PlainEvidence) -> Problems:
     has_roles = e.protocol == "redis" or (e.replica_set and e.replica_set.options.is_direct)
     roles = {each.reply for each in e.all_attempts if has_roles and each.ok and each.reply}
     if len(roles) > 1 and e.backend and e.backend.entrance != "pod address":
         pods = [f"{endpoint} has {found[0].reply}" for endpoint, found in e.direct.items() if found[0].ok]
-        yield Detection(", ".join(pods[:5]) or f"the answers have {' and '.join(sorted(roles))}")
+        yield Problem(", ".join(pods[:5]) or f"the answers have {' and '.join(sorted(roles))}")
 
 
 @CAUSES.add(
@@ -198,7 +199,7 @@ def _detect_endpoint_roles_differ(e: PlainEvidence) -> Detections:
     fix="repair or remove the endpoint: {kubectl} describe service {service}",
     severity="suspected",
 )
-def _detect_endpoint_failing(e: PlainEvidence) -> Detections:
+def _detect_endpoint_failing(e: PlainEvidence) -> Problems:
     for endpoint, result in list(find_failing(e).items())[:3]:
         where = f"on node {endpoint.node} " if endpoint.node else ""
         found = _detect(endpoint, f"{where}fails ({result}), while other endpoints work")

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.yaml.text import dump_yaml
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_deaf, find_failing
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import PolicyCheck
@@ -17,16 +18,16 @@ EGRESS = Causes[PlainEvidence]("egress policy")
 INGRESS = Causes[PlainEvidence]("ingress policy")
 
 
-def detect_denial(check: PolicyCheck, more: str = "") -> Detection:
+def detect_denial(check: PolicyCheck, more: str = "") -> Problem:
     """Return a detection whose fix applies the smallest policy that allows the path."""
     severity: Severity | None = "suspected" if check.is_doubted else None
     if not check.allowing:
         fix = "add a rule with the source's public address as an ipBlock"
-        return Detection(check.text + more, fix=fix, severity=severity)
+        return Problem(check.text + more, fix=fix, severity=severity)
     command = f"{kubectl(check.context, check.allowing['metadata']['namespace'])} apply -f -"
     document = f"<<EOF\n{dump_yaml(check.allowing)}EOF"
     fix = f"allow the connection{_describe_reach(check)}: {command} {document}"
-    return Detection(check.text + more, check.context, fix=fix, severity=severity)
+    return Problem(check.text + more, check.context, fix=fix, severity=severity)
 
 
 def _describe_reach(check: PolicyCheck) -> str:
@@ -59,7 +60,7 @@ def _explains(e: PlainEvidence, check: PolicyCheck) -> bool:
     evidence="a policy selects the source pod, and no rule has the destination and its port",
     fix="allow the connection with the NetworkPolicy that the trace prints",
 )
-def _detect_egress_policy_denies(e: PlainEvidence) -> Detections:
+def _detect_egress_policy_denies(e: PlainEvidence) -> Problems:
     if _explains(e, e.leg.egress):
         yield replace(detect_denial(e.leg.egress), hop=None if e.leg is e.first else "load balancer")
 
@@ -71,7 +72,7 @@ def _detect_egress_policy_denies(e: PlainEvidence) -> Detections:
     evidence="the policies allow the pod's address, and deny the addresses that it has after translation",
     fix="allow the nodes' addresses with the NetworkPolicy that the trace prints",
 )
-def _detect_ingress_policy_source_translated(e: PlainEvidence) -> Detections:
+def _detect_ingress_policy_source_translated(e: PlainEvidence) -> Problems:
     if e.leg.ingress.allows_pod_address and _explains(e, e.leg.ingress):
         yield detect_denial(e.leg.ingress, f"; a rule allows {e.pod['status']['podIP']}, which nodes translate")
 
@@ -83,7 +84,7 @@ def _detect_ingress_policy_source_translated(e: PlainEvidence) -> Detections:
     evidence="a policy selects the destination pod, and no rule has the source and the pod's port",
     fix="allow the connection with the NetworkPolicy that the trace prints",
 )
-def _detect_ingress_policy_denies(e: PlainEvidence) -> Detections:
+def _detect_ingress_policy_denies(e: PlainEvidence) -> Problems:
     if not e.leg.ingress.allows_pod_address and _explains(e, e.leg.ingress):
         yield detect_denial(e.leg.ingress)
 
@@ -96,6 +97,6 @@ def _detect_ingress_policy_denies(e: PlainEvidence) -> Detections:
     fix="turn on the enforcement of NetworkPolicies in the cluster's network plugin",
     severity="note",
 )
-def _detect_policy_not_enforced(e: PlainEvidence) -> Detections:
+def _detect_policy_not_enforced(e: PlainEvidence) -> Problems:
     if e.works and not e.failures and not e.has_proxy and not e.is_remote:
-        yield from (Detection(check.text) for check in (e.leg.egress, e.leg.ingress) if check.verdict == "denied")
+        yield from (Problem(check.text) for check in (e.leg.egress, e.leg.ingress) if check.verdict == "denied")

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 
 CAUSES = Causes[PlainEvidence]("application")
@@ -32,7 +32,7 @@ def _get_hop(e: PlainEvidence) -> Hop | None:
     "gunicorn",
     severity="warning",
 )
-def _detect_keepalive_mismatch(e: PlainEvidence) -> Detections:
+def _detect_keepalive_mismatch(e: PlainEvidence) -> Problems:
     if (upstream := e.upstream) and 0 < upstream.idle_limit_s <= upstream.proxy_idle_limit_s:
         count = sum(bool(CLOSED_EARLY.search(each)) for each in e.proxy_errors)
         limit = f"{upstream.proxy_idle_limit_s:g}"
@@ -40,7 +40,7 @@ def _detect_keepalive_mismatch(e: PlainEvidence) -> Detections:
             f"{upstream} closes idle connections after {round(upstream.idle_limit_s, 1):g} s, and the proxy reuses "
             f"them for {limit} s; {count} of the proxy's recent requests met a closed connection"
         )
-        yield Detection(text, hop=_get_hop(e), names={"limit": limit})
+        yield Problem(text, hop=_get_hop(e), names={"limit": limit})
 
 
 @CAUSES.add(
@@ -51,13 +51,13 @@ def _detect_keepalive_mismatch(e: PlainEvidence) -> Detections:
     fix="if the errors return, trace the logged URL path with --watch",
     severity="warning",
 )
-def _detect_proxy_logged_errors(e: PlainEvidence) -> Detections:
+def _detect_proxy_logged_errors(e: PlainEvidence) -> Problems:
     if not e.proxy_errors or e.failures or any(_detect_keepalive_mismatch(e)):
         return
     for pattern, fix in FIXES.items():
         if matches := [found[0] for each in e.proxy_errors if (found := re.search(pattern, each))]:
-            yield Detection(
+            yield Problem(
                 f"{len(matches)} of the proxy's recent requests failed: {matches[-1]}", hop=_get_hop(e), fix=fix
             )
             return
-    yield Detection(f"{len(e.proxy_errors)} of the proxy's recent requests failed", hop=_get_hop(e), severity="note")
+    yield Problem(f"{len(e.proxy_errors)} of the proxy's recent requests failed", hop=_get_hop(e), severity="note")

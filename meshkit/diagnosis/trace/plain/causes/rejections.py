@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.base.model.problems import Hop, Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt
@@ -39,7 +39,7 @@ FIXES: dict[int, str] = {
     evidence="no request for a ws:// or wss:// URL gets status 101, a redirect or a request for a login",
     fix="use the URL path of the application's WebSocket",
 )
-def _detect_websocket_refused(e: PlainEvidence) -> Detections:
+def _detect_websocket_refused(e: PlainEvidence) -> Problems:
     if not e.target.is_websocket or not e.works or e.failures:
         return
     if any(each.status == HTTPStatus.SWITCHING_PROTOCOLS or each.needs_login or each.location for each in e.attempts):
@@ -47,11 +47,11 @@ def _detect_websocket_refused(e: PlainEvidence) -> Detections:
     first = e.attempts[0]
     fix = "let the proxy use HTTP/1.1, and pass on the headers Upgrade and Connection"
     if any(HTTPStatus.SWITCHING_PROTOCOLS in each.statuses for each in e.inside.values()):
-        yield Detection(f"{first}; without the proxy, the pod opens a WebSocket", hop="load balancer", fix=fix)
+        yield Problem(f"{first}; without the proxy, the pod opens a WebSocket", hop="load balancer", fix=fix)
     elif first.is_from_nginx and first.status not in MISSING:
-        yield Detection(f"{first} from nginx, which removes the header Upgrade by default", fix=fix)
+        yield Problem(f"{first} from nginx, which removes the header Upgrade by default", fix=fix)
     else:
-        yield Detection(f"{first} instead of 101")
+        yield Problem(f"{first} instead of 101")
 
 
 @CAUSES.add(
@@ -62,9 +62,9 @@ def _detect_websocket_refused(e: PlainEvidence) -> Detections:
     fix="set the application's external URL to the host {host}",
     severity="warning",
 )
-def _detect_redirect_unreachable(e: PlainEvidence) -> Detections:
+def _detect_redirect_unreachable(e: PlainEvidence) -> Problems:
     if e.dead_redirect:
-        yield Detection(f"{e.attempts[0]} redirects to {e.dead_redirect}")
+        yield Problem(f"{e.attempts[0]} redirects to {e.dead_redirect}")
 
 
 @CAUSES.add(
@@ -76,7 +76,7 @@ def _detect_redirect_unreachable(e: PlainEvidence) -> Detections:
     fix="send the application's headers with --header",
     severity="note",
 )
-def _detect_request_rejected(e: PlainEvidence) -> Detections:
+def _detect_request_rejected(e: PlainEvidence) -> Problems:
     if e.route and e.route.problem and all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts):
         return  # the route's own cause explains it
     statuses = e.odd_statuses
@@ -84,13 +84,13 @@ def _detect_request_rejected(e: PlainEvidence) -> Detections:
     rejected = [each for each in e.attempts if each.ok and each.status >= HTTPStatus.BAD_REQUEST]
     if len(odd) >= (1 if e.watch else MIN_SAMPLES):
         fix = "give all servers behind the address the same version and settings"
-        yield Detection(f"only {len(odd)} of {len(e.attempts)} requests got {odd[0]}", fix=fix, severity="warning")
+        yield Problem(f"only {len(odd)} of {len(e.attempts)} requests got {odd[0]}", fix=fix, severity="warning")
     elif refusal := next((each for each in rejected if _is_refusal(e, each)), None):
         text, fix = _explain(e, refusal)
         hop: Hop | None = "load balancer" if e.route and e.tested == "proxy" else None
-        yield Detection(text, hop=hop, fix=fix, severity="warning")
+        yield Problem(text, hop=hop, fix=fix, severity="warning")
     elif rejected:
-        yield Detection(str(rejected[0]), fix="" if rejected[0].needs_login else FIXES.get(rejected[0].status, ""))
+        yield Problem(str(rejected[0]), fix="" if rejected[0].needs_login else FIXES.get(rejected[0].status, ""))
 
 
 def _is_refusal(e: PlainEvidence, attempt: Attempt) -> bool:

@@ -6,7 +6,7 @@ import re
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
-from meshkit.diagnosis.trace.cause import Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.plain.arguments import format_range, is_in_range, is_private
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -27,29 +27,29 @@ def get_annotations(manifest: Manifest) -> dict[str, str]:
     return manifest["metadata"].get("annotations") or {}
 
 
-def find_guards(e: PlainEvidence, route: Route, status: int) -> Detections:
+def find_guards(e: PlainEvidence, route: Route, status: int) -> Problems:
     """Yield the settings that can produce this status for the traced request, the most certain one first."""
     if status == HTTPStatus.FORBIDDEN:
         yield from _find_address_rules(e, route)
         for rule in re.findall(r'ModSecurity: Access denied.*?\[id "(\d+)"', "\n".join(e.log_lines)):
             fix = f"exempt the request from rule {rule} in the annotation {NGINX}/modsecurity-snippet"
-            yield Detection(f"rule {rule} of ModSecurity denies the request", fix=fix)
+            yield Problem(f"rule {rule} of ModSecurity denies the request", fix=fix)
     directive = rf"return\s+{status}" + (r"|deny\s+all" if status == HTTPStatus.FORBIDDEN else "")
     for key in SNIPPETS:
         if found := re.search(rf"(?m)^[^#\n]*\b({directive})\b", get_annotations(route.manifest).get(key, "")):
-            yield Detection(f"its annotation {key} contains '{found[1]}'", fix=f"narrow that directive: {_edit(route)}")
+            yield Problem(f"its annotation {key} contains '{found[1]}'", fix=f"narrow that directive: {_edit(route)}")
     if status == HTTPStatus.FORBIDDEN:
         yield from _find_authentication(e, route)
     else:
         yield from _find_rewrites(e, route)
 
 
-def _find_address_rules(e: PlainEvidence, route: Route) -> Detections:
+def _find_address_rules(e: PlainEvidence, route: Route) -> Problems:
     own = _get_source_address(e)
     for each in get_annotations(route.manifest).get(DENY_LIST, "").split(","):
         if own and is_in_range(own, each):
             text = f"its annotation {DENY_LIST} denies {each.strip()}, which contains the source's address {own}"
-            yield Detection(text, fix=f"narrow that range: {_edit(route)}")
+            yield Problem(text, fix=f"narrow that range: {_edit(route)}")
     for middleware in e.middlewares:
         for key in ("ipAllowList", "ipWhiteList"):
             ranges = get_value(middleware, f"spec.{key}.sourceRange")
@@ -58,35 +58,35 @@ def _find_address_rules(e: PlainEvidence, route: Route) -> Detections:
             text = f"Middleware {get_name(middleware)} allows only {', '.join(ranges)}"
             commands = _list_address_commands(e)
             if not own:
-                yield Detection(text, fix=f"add the source's public address to its {key}")
+                yield Problem(text, fix=f"add the source's public address to its {key}")
             elif not any(is_in_range(own, each) for each in ranges):
                 operation = {"op": "add", "path": f"/spec/{key}/sourceRange/-", "value": format_range(own)}
                 commands.append(repairs.create_patch(route.context, MIDDLEWARE, middleware, [operation]))
             if own and commands:
-                yield Detection(text, fix=_advise_on_address(own, commands))
+                yield Problem(text, fix=_advise_on_address(own, commands))
 
 
-def _find_authentication(e: PlainEvidence, route: Route) -> Detections:
+def _find_authentication(e: PlainEvidence, route: Route) -> Problems:
     if f"{NGINX}/auth-url" in get_annotations(route.manifest):
-        yield Detection(f"the service in its annotation {NGINX}/auth-url decides on each request", fix=SEND_CREDENTIALS)
+        yield Problem(f"the service in its annotation {NGINX}/auth-url decides on each request", fix=SEND_CREDENTIALS)
     for each in e.middlewares:
         if get_value(each, "spec.forwardAuth"):
-            yield Detection(f"the service of Middleware {get_name(each)} decides on each request", fix=SEND_CREDENTIALS)
+            yield Problem(f"the service of Middleware {get_name(each)} decides on each request", fix=SEND_CREDENTIALS)
 
 
-def _find_rewrites(e: PlainEvidence, route: Route) -> Detections:
+def _find_rewrites(e: PlainEvidence, route: Route) -> Problems:
     advice = "pass the URL path on unchanged"
     target = get_annotations(route.manifest).get(REWRITE)
     if target and target != e.target.path.partition("?")[0]:
         command = repairs.create_command(route.context, "annotate", route.kind, route.manifest, f"{REWRITE}-")
-        yield Detection(f"its annotation {REWRITE} replaces the URL path with {target}", fix=f"{advice}: {command}")
+        yield Problem(f"its annotation {REWRITE} replaces the URL path with {target}", fix=f"{advice}: {command}")
     for each in e.middlewares:
         for key in sorted((each.get("spec") or {}).keys() & REWRITING_MIDDLEWARES):
             text = f"Middleware {get_name(each)} changes the URL path with {key}"
-            yield Detection(text, fix=f"{advice}, without that middleware: {_edit(route)}")
+            yield Problem(text, fix=f"{advice}, without that middleware: {_edit(route)}")
 
 
-def find_exclusion(e: PlainEvidence, route: Route) -> Detection | None:
+def find_exclusion(e: PlainEvidence, route: Route) -> Problem | None:
     """Return a detection if an allow list of ingress-nginx lacks the address that the controller sees."""
     annotations = get_annotations(route.manifest)
     key = next((each for each in ALLOW_LISTS if each in annotations), "")
@@ -96,12 +96,12 @@ def find_exclusion(e: PlainEvidence, route: Route) -> Detection | None:
     text = f"{route.kind} {get_name(route.manifest)} allows only {annotations[key]} in its annotation {key}"
     text += f"; the controller sees {logged[-1]}" if logged else ""
     if not (own := _get_source_address(e)):
-        return Detection(text, route.context, fix=f"add the source's public address to {key}") if logged else None
+        return Problem(text, route.context, fix=f"add the source's public address to {key}") if logged else None
     commands = _list_address_commands(e)
     if not any(is_in_range(own, each) for each in annotations[key].split(",")):
         value = f"{annotations[key]},{format_range(own)}"
         commands.append(repairs.annotate(route.context, route.kind, route.manifest, key, value))
-    return Detection(text, route.context, fix=_advise_on_address(own, commands)) if commands else None
+    return Problem(text, route.context, fix=_advise_on_address(own, commands)) if commands else None
 
 
 def _get_source_address(e: PlainEvidence) -> str:

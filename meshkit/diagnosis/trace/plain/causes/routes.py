@@ -6,7 +6,8 @@ import re
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name, kubectl
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections, Severity
+from meshkit.base.model.problems import Problem, Problems, Severity
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.route_guards import NGINX, find_exclusion, find_guards, get_annotations
@@ -89,7 +90,7 @@ def _set_protocol(route: Route, backend: Backend, scheme: str) -> str:
     evidence="without the controller, a pod answers, but only with other settings of TLS or HTTP/2",
     fix="tell the controller which protocol the pods speak: {kubectl} describe {kind} {name}",
 )
-def _detect_route_protocol_wrong(e: PlainEvidence) -> Detections:
+def _detect_route_protocol_wrong(e: PlainEvidence) -> Problems:
     route = e.route
     inside = e.inside_answer
     if not route or not route.backend or not inside or e.works:
@@ -99,7 +100,7 @@ def _detect_route_protocol_wrong(e: PlainEvidence) -> Detections:
         command = _set_protocol(route, route.backend, inside.scheme)
         fix = f"make the controller use {inside.scheme}: {command}" if command else ""
         severity: Severity = "error" if e.leg.is_allowed and command else "suspected"
-        yield Detection(text, route.context, names=_describe(route), fix=fix, severity=severity)
+        yield Problem(text, route.context, names=_describe(route), fix=fix, severity=severity)
 
 
 @CAUSES.add(
@@ -110,7 +111,7 @@ def _detect_route_protocol_wrong(e: PlainEvidence) -> Detections:
     fix="raise the controller's buffer for response headers, or shorten the cookies",
     severity="suspected",
 )
-def _detect_route_headers_too_large(e: PlainEvidence) -> Detections:
+def _detect_route_headers_too_large(e: PlainEvidence) -> Problems:
     route = e.route
     answer = e.inside_answer.answer if e.inside_answer else None
     if not route or not answer or not e.failure or e.failure.status != HTTPStatus.BAD_GATEWAY:
@@ -121,7 +122,7 @@ def _detect_route_headers_too_large(e: PlainEvidence) -> Detections:
         key = f"{NGINX if _is_nginx(route) else 'nginx.org'}/proxy-buffer-size"
         command = repairs.annotate(route.context, route.kind, route.manifest, key, size)
         text = f"the pod sends {answer.head_bytes} bytes of headers; through {route.kind}: {e.failure}"
-        yield Detection(text, route.context, fix=f"raise the buffer to {size}: {command}")
+        yield Problem(text, route.context, fix=f"raise the buffer to {size}: {command}")
 
 
 @CAUSES.add(
@@ -131,7 +132,7 @@ def _detect_route_headers_too_large(e: PlainEvidence) -> Detections:
     evidence="the pod answers directly, and the controller's log names a missing middleware or the pod's certificate",
     fix="correct what the controller's log reports: {kubectl} describe {kind} {name}",
 )
-def _detect_route_setting_unusable(e: PlainEvidence) -> Detections:
+def _detect_route_setting_unusable(e: PlainEvidence) -> Problems:
     inside = e.inside_answer
     is_bad = e.failure or all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts)
     if not e.route or not inside or not is_bad or e.tested != "proxy":
@@ -140,7 +141,7 @@ def _detect_route_setting_unusable(e: PlainEvidence) -> Detections:
         matches = [found for line in e.log_lines if (found := re.search(pattern, line))]
         if matches:
             reason = matches[-1][0].replace("\\", "")
-            yield Detection(f"{e.route}, and the controller reports: {reason}", e.route.context, fix=fix)
+            yield Problem(f"{e.route}, and the controller reports: {reason}", e.route.context, fix=fix)
 
 
 @CAUSES.add(
@@ -151,12 +152,12 @@ def _detect_route_setting_unusable(e: PlainEvidence) -> Detections:
     fix="remove the prefix with rewrite-target, a StripPrefix middleware or a URLRewrite filter, or set the "
     "application's base path: {kubectl} describe {kind} {name}",
 )
-def _detect_route_prefix_kept(e: PlainEvidence) -> Detections:
+def _detect_route_prefix_kept(e: PlainEvidence) -> Problems:
     inside = e.inside_answer
     shorter = inside.without_prefix if inside else None
     if e.route and shorter and shorter.is_success and all(each.status == HTTPStatus.NOT_FOUND for each in e.attempts):
         text = f"{e.route} with the prefix {e.route.prefix} (HTTP status 404); without the prefix: {shorter}"
-        yield Detection(text, e.route.context, names=_describe(e.route), fix=_advise_on_prefix(e.route))
+        yield Problem(text, e.route.context, names=_describe(e.route), fix=_advise_on_prefix(e.route))
 
 
 def _advise_on_prefix(route: Route) -> str:
@@ -178,7 +179,7 @@ def _advise_on_prefix(route: Route) -> str:
     evidence="without the controller, the pod answers differently, or an annotation excludes the source's address",
     fix="check the route's access rules and rewrites: {kubectl} describe {kind} {name}",
 )
-def _detect_route_refuses(e: PlainEvidence) -> Detections:
+def _detect_route_refuses(e: PlainEvidence) -> Problems:
     route = e.route
     result = e.failure or next(iter(e.attempts), None)
     if not route or route.problem or not result or result.needs_login or e.tested != "proxy":
@@ -193,7 +194,7 @@ def _detect_route_refuses(e: PlainEvidence) -> Detections:
         text = f"{route}, and responds with {result}; without it: {inside.answer}"
         severity: Severity | None = "suspected" if e.failure else None
         if guard := next(find_guards(e, route, result.status), None):
-            yield Detection(f"{text}; {guard.text}", route.context, fix=guard.fix, severity=severity)
+            yield Problem(f"{text}; {guard.text}", route.context, fix=guard.fix, severity=severity)
         else:
             text += "".join(f"; it has {key}" for key in get_annotations(route.manifest) if GUARDS.search(key))
-            yield Detection(text, route.context, names=_describe(route), severity=severity)
+            yield Problem(text, route.context, names=_describe(route), severity=severity)

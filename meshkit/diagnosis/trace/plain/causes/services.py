@@ -6,7 +6,8 @@ import difflib
 from collections.abc import Mapping
 
 from meshkit.base.kubernetes import get_containers, get_labels, get_name
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_empty
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -30,18 +31,16 @@ def _format(labels: Mapping[str, str]) -> str:
     evidence="no port of the Service has this number and protocol",
     fix="connect to one of the Service's ports, or add the port: {kubectl} describe service {service}",
 )
-def _detect_service_port_unknown(e: PlainEvidence) -> Detections:
+def _detect_service_port_unknown(e: PlainEvidence) -> Problems:
     if (backend := e.backend) and backend.lacks_port and not e.works and e.may_not_connect:
         ports = (f"{p['port']}/{p['protocol']} (targetPort {p['targetPort']})" for p in backend.spec.get("ports", ()))
         text = f"{backend} has no port {backend.port}/{backend.transport}, only {', '.join(ports)}"
         if e.redirects:
-            yield Detection(
-                text, fix="correct the redirect's port, in nginx with absolute_redirect off, or add the port"
-            )
+            yield Problem(text, fix="correct the redirect's port, in nginx with absolute_redirect off, or add the port")
         elif e.target.scheme == "https" and [each["port"] for each in backend.spec.get("ports", ())] == [HTTP_PORT]:
-            yield Detection(text, fix="use http://{host}, or add TLS to the server and its port to the Service")
+            yield Problem(text, fix="use http://{host}, or add TLS to the server and its port to the Service")
         else:
-            yield Detection(text, fix=_add_port(backend))
+            yield Problem(text, fix=_add_port(backend))
 
 
 def _add_port(backend: Backend) -> str:
@@ -65,16 +64,16 @@ def _add_port(backend: Backend) -> str:
     evidence="the selector matches a workload's template, but no pod",
     fix="remove what keeps the workload from creating pods: {kubectl} get events",
 )
-def _detect_service_no_pods(e: PlainEvidence) -> Detections:
+def _detect_service_no_pods(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and backend.workloads:
         name = get_name(backend.workloads[0])
         replicas = backend.workloads[0]["spec"].get("replicas")
         if replicas == 0:
             kind = "statefulset" if "podManagementPolicy" in backend.workloads[0]["spec"] else "deployment"
             command = repairs.create_command(backend.context, "scale", kind, backend.workloads[0], "--replicas=1")
-            yield Detection(f"{backend} selects {name}, which is scaled to zero", fix=f"start a pod: {command}")
+            yield Problem(f"{backend} selects {name}, which is scaled to zero", fix=f"start a pod: {command}")
         else:
-            yield Detection(f"{backend} selects {name}, which has no pod")
+            yield Problem(f"{backend} selects {name}, which has no pod")
 
 
 @CAUSES.add(
@@ -84,7 +83,7 @@ def _detect_service_no_pods(e: PlainEvidence) -> Detections:
     evidence="the Service has no endpoints, and no pod or workload in its namespace has all the labels",
     fix="make the selector and the pods' labels agree: {kubectl} get pods --show-labels",
 )
-def _detect_service_selects_nothing(e: PlainEvidence) -> Detections:
+def _detect_service_selects_nothing(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and backend.pods is not None and not backend.pods and not backend.workloads:
         selector = backend.spec["selector"]
         meant = _correct_selector(backend)
@@ -93,7 +92,7 @@ def _detect_service_selects_nothing(e: PlainEvidence) -> Detections:
         closest = difflib.get_close_matches(_format(selector), known, n=1, cutoff=0 if meant else 0.4)
         near = [f"pod {known[each]} has {each}" for each in closest]
         fix = f"select these pods: {repairs.set_service_field(backend, 'selector', meant)}" if meant else ""
-        yield Detection("; ".join((f"{backend} selects {_format(selector)}", *near)), fix=fix)
+        yield Problem("; ".join((f"{backend} selects {_format(selector)}", *near)), fix=fix)
 
 
 def _correct_selector(backend: Backend) -> dict[str, str]:
@@ -119,7 +118,7 @@ def _correct_selector(backend: Backend) -> dict[str, str]:
     evidence="no container of the selected pods has a port with this name",
     fix="use the name or number of a container's port as targetPort: {kubectl} describe service {service}",
 )
-def _detect_service_target_port_unknown(e: PlainEvidence) -> Detections:
+def _detect_service_target_port_unknown(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and backend.pods:
         name = backend.service_port.get("targetPort")
         if isinstance(name, str) and not any(find_port(pod, name) for pod in backend.pods):
@@ -127,7 +126,7 @@ def _detect_service_target_port_unknown(e: PlainEvidence) -> Detections:
             ports = [port["containerPort"] for each in get_containers(pod) for port in each.get("ports") or ()]
             command = repairs.set_port_field(backend, "targetPort", ports[0]) if len(ports) == 1 else ""
             text = f"{backend} has targetPort {name}, and pod {get_name(pod)} has no such port"
-            yield Detection(text, fix=command and f"use the pod's only port: {command}")
+            yield Problem(text, fix=command and f"use the pod's only port: {command}")
 
 
 @CAUSES.add(
@@ -137,9 +136,9 @@ def _detect_service_target_port_unknown(e: PlainEvidence) -> Detections:
     evidence="no EndpointSlice of the Service has a ready address for the port",
     fix="add a selector, or an EndpointSlice with the same port name: {kubectl} describe service {service}",
 )
-def _detect_service_no_endpoints(e: PlainEvidence) -> Detections:
+def _detect_service_no_endpoints(e: PlainEvidence) -> Problems:
     if (backend := find_empty(e)) and not backend.spec.get("selector"):
-        yield Detection(f"{backend} has no selector, and no ready endpoint for port {backend.port}")
+        yield Problem(f"{backend} has no selector, and no ready endpoint for port {backend.port}")
 
 
 @CAUSES.add(
@@ -149,7 +148,7 @@ def _detect_service_no_endpoints(e: PlainEvidence) -> Detections:
     evidence="all ready endpoints are on other nodes",
     fix="run a pod on each node, or set internalTrafficPolicy to Cluster: {kubectl} get service {service} -o yaml",
 )
-def _detect_service_local_only(e: PlainEvidence) -> Detections:
+def _detect_service_local_only(e: PlainEvidence) -> Problems:
     backend = e.first.backend
     node = e.pod["spec"]["nodeName"]
     if backend and backend.entrance == "cluster IP" and backend.spec.get("internalTrafficPolicy") == "Local":
@@ -157,7 +156,7 @@ def _detect_service_local_only(e: PlainEvidence) -> Detections:
         if is_elsewhere and e.may_not_connect and not e.is_remote:
             command = repairs.set_service_field(backend, "internalTrafficPolicy", "Cluster")
             fix = f"run a pod on each node, or use the pods of all nodes: {command}"
-            yield Detection(f"{backend} has no ready endpoint on node {node}", fix=fix)
+            yield Problem(f"{backend} has no ready endpoint on node {node}", fix=fix)
 
 
 @CAUSES.add(
@@ -168,11 +167,11 @@ def _detect_service_local_only(e: PlainEvidence) -> Detections:
     fix="update the addresses, or trace the path to one of them: {kubectl} describe service {service}",
     severity="suspected",
 )
-def _detect_service_endpoint_dead(e: PlainEvidence) -> Detections:
+def _detect_service_endpoint_dead(e: PlainEvidence) -> Problems:
     is_manual = e.backend and not e.backend.spec.get("selector") and not any(each.pod for each in e.direct)
     results = [each for found in e.direct.values() for each in found]
     if is_manual and results and all(each.stage == "connect" for each in results) and e.leg.is_allowed:
-        yield Detection(f"{e.backend} has no selector; {next(iter(e.direct))} fails ({results[0]})")
+        yield Problem(f"{e.backend} has no selector; {next(iter(e.direct))} fails ({results[0]})")
 
 
 @CAUSES.add(
@@ -184,7 +183,7 @@ def _detect_service_endpoint_dead(e: PlainEvidence) -> Detections:
     "{kubectl_all} -n kube-system get pods -o wide",
     severity="suspected",
 )
-def _detect_service_not_forwarded(e: PlainEvidence) -> Detections:
+def _detect_service_not_forwarded(e: PlainEvidence) -> Problems:
     results = [each for found in e.direct.values() for each in found]
     is_frequent = sum(each.stage == "connect" for each in e.attempts) > len(e.attempts) / 4
     is_clean = results and all(each.ok and not each.syn_retransmits for each in results) and not e.departed
@@ -199,9 +198,9 @@ def _detect_service_not_forwarded(e: PlainEvidence) -> Detections:
         if endpoint := _find_untranslated(e):
             text += f"; the handshakes of {endpoint} on the source's node get reset, so its replies bypass the NAT"
             fix = "load the module br_netfilter on node {node}, and set net.bridge.bridge-nf-call-iptables to 1"
-            yield Detection(text, fix=fix)
+            yield Problem(text, fix=fix)
         else:
-            yield Detection(text)
+            yield Problem(text)
 
 
 def _find_untranslated(e: PlainEvidence) -> Endpoint | None:

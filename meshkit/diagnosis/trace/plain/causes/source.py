@@ -6,8 +6,9 @@ import shlex
 from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.pod.messages import CLOSED, NO_PORT, REFUSED, RESET
@@ -23,14 +24,14 @@ CAUSES = Causes[PlainEvidence]("source pod")
     evidence="the pod has proxy variables, and the same request succeeds without the proxy",
     fix="add {host} to NO_PROXY in the pod's template, or let the proxy reach the destination",
 )
-def _detect_proxy_not_bypassed(e: PlainEvidence) -> Detections:
+def _detect_proxy_not_bypassed(e: PlainEvidence) -> Problems:
     if e.proxied and e.works and e.proxied.status not in {each.status for each in e.attempts if each.status}:
         fix = ""
         if e.workload and e.workload["kind"] != "Job" and e.no_proxy:
             arguments = ("-c", get_application(e.pod)["name"], *e.no_proxy)
             command = repairs.create_command(e.context, "set env", e.workload["kind"], e.workload, *arguments)
             fix = f"bypass the proxy for this host, which replaces the pods: {command}"
-        yield Detection(f"through proxy {e.proxy}: {e.proxied}; a direct request works", fix=fix)
+        yield Problem(f"through proxy {e.proxy}: {e.proxied}; a direct request works", fix=fix)
 
 
 @CAUSES.add(
@@ -40,16 +41,16 @@ def _detect_proxy_not_bypassed(e: PlainEvidence) -> Detections:
     evidence="the connection or the tunnel to the proxy fails, or the proxy asks for a login",
     fix="trace the path to the proxy: meshkit trace {caller} tcp://{proxy}",
 )
-def _detect_proxy_failed(e: PlainEvidence) -> Detections:
+def _detect_proxy_failed(e: PlainEvidence) -> Problems:
     if not e.proxied or e.works:
         return
     text = f"through proxy {e.proxy}: {e.proxied}"
     if e.proxied.stage == "connect":
-        yield Detection(text, names={"proxy": shlex.quote(e.proxy)})
+        yield Problem(text, names={"proxy": shlex.quote(e.proxy)})
     elif e.proxied.status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
-        yield Detection(text, fix="put a valid login into the URL in the pod's proxy variable")
+        yield Problem(text, fix="put a valid login into the URL in the pod's proxy variable")
     elif e.proxied.stage == "tunnel" and e.proxied.status == HTTPStatus.FORBIDDEN:
-        yield Detection(text, fix="allow {host} and port {port} in the proxy's rules")
+        yield Problem(text, fix="allow {host} and port {port} in the proxy's rules")
 
 
 @CAUSES.add(
@@ -59,15 +60,15 @@ def _detect_proxy_failed(e: PlainEvidence) -> Detections:
     evidence="the requests fail, and Kubernetes reports the sidecar as not ready",
     fix="correct the error in the sidecar's log: {kubectl_origin} logs {source_pod} --all-containers --tail 50",
 )
-def _detect_source_proxy_down(e: PlainEvidence) -> Detections:
+def _detect_source_proxy_down(e: PlainEvidence) -> Problems:
     for status in get_container_statuses(e.pod):
         if e.mesh and status["name"] in MESHES and not status.get("ready") and not e.works and e.may_not_connect:
             if is_proxy_waiting(e.pod):
                 text = f"connections go to container {status['name']}, which starts only after the init containers"
                 fix = f"run the proxy as a native sidecar that starts first, or exclude port {e.target.port} from it"
-                yield Detection(text, fix=fix)
+                yield Problem(text, fix=fix)
             else:
-                yield Detection(f"container {status['name']} is not ready")
+                yield Problem(f"container {status['name']} is not ready")
 
 
 @CAUSES.add(
@@ -77,10 +78,10 @@ def _detect_source_proxy_down(e: PlainEvidence) -> Detections:
     evidence="outboundTrafficPolicy is REGISTRY_ONLY, and no ServiceEntry has the host",
     fix="add a ServiceEntry for {host} to the source's namespace",
 )
-def _detect_istio_registry_only(e: PlainEvidence) -> Detections:
+def _detect_istio_registry_only(e: PlainEvidence) -> Problems:
     failure = e.failure
     if e.registry_only and failure and (failure.error in (RESET, CLOSED) or failure.status == HTTPStatus.BAD_GATEWAY):
-        yield Detection(f"{e.registry_only} sets REGISTRY_ONLY, and no ServiceEntry has {e.target.host} ({failure})")
+        yield Problem(f"{e.registry_only} sets REGISTRY_ONLY, and no ServiceEntry has {e.target.host} ({failure})")
 
 
 @CAUSES.add(
@@ -90,11 +91,11 @@ def _detect_istio_registry_only(e: PlainEvidence) -> Detections:
     evidence="Linux can't assign a local port",
     fix="reuse connections in the application, or widen the sysctl net.ipv4.ip_local_port_range",
 )
-def _detect_source_ports_exhausted(e: PlainEvidence) -> Detections:
+def _detect_source_ports_exhausted(e: PlainEvidence) -> Problems:
     if any(each.error == NO_PORT and ":" not in each.address for each in e.attempts):
-        yield Detection(e.describe_failures())
+        yield Problem(e.describe_failures())
     elif e.plateau and e.plateau.error == NO_PORT:
-        yield Detection(f"no local port was free after {e.plateau.opened} connections", severity="warning")
+        yield Problem(f"no local port was free after {e.plateau.opened} connections", severity="warning")
 
 
 @CAUSES.add(
@@ -105,12 +106,12 @@ def _detect_source_ports_exhausted(e: PlainEvidence) -> Detections:
     fix="set the application's host to the name of the server's Service, or start the container that should listen",
     severity="suspected",
 )
-def _detect_destination_is_source(e: PlainEvidence) -> Detections:
+def _detect_destination_is_source(e: PlainEvidence) -> Problems:
     if e.is_loopback and e.always_fails("connect", REFUSED):
         names = [each.rpartition("/")[2] for each in e.namesakes]
         text = f"{e.target.host} is pod {get_name(e.pod)} itself, where port {e.target.port} is closed"
         if names:
             fix = f"set the application's host to {names[0]}"
-            yield Detection(f"{text}; these Services have that port: {', '.join(names)}", fix=fix)
+            yield Problem(f"{text}; these Services have that port: {', '.join(names)}", fix=fix)
         else:
-            yield Detection(text)
+            yield Problem(text)

@@ -11,9 +11,9 @@ from cryptography import x509
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.federation import is_address
+from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.diagnosis.trace.cause import Causes, Detection, Detections
-from meshkit.diagnosis.trace.hops import Hop
+from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
 from meshkit.diagnosis.trace.plain.pod.messages import WANTS_CERTIFICATE, WANTS_TLS
@@ -56,12 +56,12 @@ def _get_names(certificate: x509.Certificate) -> list[str]:
     evidence="the time on the source's node is outside the certificate's validity",
     fix="renew the certificate and reload the server",
 )
-def _detect_tls_certificate_expired(e: PlainEvidence) -> Detections:
+def _detect_tls_certificate_expired(e: PlainEvidence) -> Problems:
     for certificate, now in _list_certificates(e):
         start = certificate.not_valid_before_utc
         end = certificate.not_valid_after_utc
         if not start <= now <= end:
-            yield Detection(
+            yield Problem(
                 f"valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}; it is {now:%Y-%m-%d %H:%M} UTC",
                 hop=_get_hop(e),
                 fix="correct the clock of node {node} or of the certificate's issuer" if now < start else "",
@@ -75,7 +75,7 @@ def _detect_tls_certificate_expired(e: PlainEvidence) -> Detections:
     evidence="no name in the certificate matches the host; this is only a note unless you trace a URL",
     fix="add {host} to the certificate, or use one of its names",
 )
-def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
+def _detect_tls_name_mismatch(e: PlainEvidence) -> Problems:
     host = e.target.host.rstrip(".")
     accepted = {host} if is_address(host) else {host, f"*.{host.partition('.')[2]}"}
     for certificate, _ in _list_certificates(e):
@@ -86,12 +86,12 @@ def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
                 name = f"{route.kind} {get_name(route.manifest)}"
                 text = f"{name} {route.missing_certificate}, so the controller uses its default; {text}"
                 fix = "put a Secret with the host's certificate into the Ingress's namespace, and name it in spec.tls"
-            yield Detection(text, hop=_get_hop(e), fix=fix, severity="error" if e.target.scheme else "note")
+            yield Problem(text, hop=_get_hop(e), fix=fix, severity="error" if e.target.scheme else "note")
         elif e.target.scheme in ("https", "h2", "grpcs") and not _has_extension(
             certificate, x509.SubjectAlternativeName
         ):
             text = f"the certificate has {host} only as its common name, which Go and browsers ignore"
-            yield Detection(text, hop=_get_hop(e), fix="add {host} as a subject alternative name", severity="warning")
+            yield Problem(text, hop=_get_hop(e), fix="add {host} as a subject alternative name", severity="warning")
 
 
 @CERTIFICATES.add(
@@ -101,7 +101,7 @@ def _detect_tls_name_mismatch(e: PlainEvidence) -> Detections:
     evidence="verification fails; without --ca-file this is only a note, because the application may have other CAs",
     fix="add the issuer's CA to the application's trusted CAs; to test that, pass those CAs with --ca-file",
 )
-def _detect_tls_untrusted(e: PlainEvidence) -> Detections:
+def _detect_tls_untrusted(e: PlainEvidence) -> Problems:
     failed = next((each for each in e.variations.get(Variation.VERIFIED, ()) if "VERIFY_FAILED" in each.error), None)
     if not failed or not (presented := list(_list_certificates(e))):
         return
@@ -122,7 +122,7 @@ def _detect_tls_untrusted(e: PlainEvidence) -> Detections:
             fix = "append the issuer's intermediate certificate to the server's; if the issuer is a root, trust it"
     elif failed.chain_length > 1:
         text += f"; the server sent a chain of {failed.chain_length} certificates"
-    yield Detection(text, hop=_get_hop(e), fix=fix, severity="error" if is_certain else "note")
+    yield Problem(text, hop=_get_hop(e), fix=fix, severity="error" if is_certain else "note")
 
 
 @CERTIFICATES.add(
@@ -133,11 +133,11 @@ def _detect_tls_untrusted(e: PlainEvidence) -> Detections:
     fix="renew the certificate",
     severity="warning",
 )
-def _detect_tls_certificate_expiring(e: PlainEvidence) -> Detections:
+def _detect_tls_certificate_expiring(e: PlainEvidence) -> Problems:
     for certificate, now in _list_certificates(e):
         end = certificate.not_valid_after_utc
         if timedelta() < end - now < min(EXPIRING, (end - certificate.not_valid_before_utc) / 10):
-            yield Detection(f"the certificate expires at {end:%Y-%m-%d %H:%M} UTC")
+            yield Problem(f"the certificate expires at {end:%Y-%m-%d %H:%M} UTC")
 
 
 @HANDSHAKES.add(
@@ -147,13 +147,13 @@ def _detect_tls_certificate_expiring(e: PlainEvidence) -> Detections:
     evidence="a TLS handshake with the same port succeeds",
     fix="use TLS, as with https://, grpcs:// or rediss://, or connect to the plain port",
 )
-def _detect_tls_expected(e: PlainEvidence) -> Detections:
+def _detect_tls_expected(e: PlainEvidence) -> Problems:
     is_plain = e.scheme and not SCHEMES[e.scheme].has_tls
     if is_plain and not e.works and any(a.tls_s for a in e.variations.get(Variation.OTHER_SCHEME, ())):
         fix = "add tls=true to the URL" if e.protocol == "mongodb" else ""
-        yield Detection(f"without TLS: {e.failure}; a TLS handshake succeeds", fix=fix)
+        yield Problem(f"without TLS: {e.failure}; a TLS handshake succeeds", fix=fix)
     elif e.failure and e.failure.marker == WANTS_TLS:
-        yield Detection(
+        yield Problem(
             str(e.failure), fix="use TLS on the connection to the application, also from proxies in front of it"
         )
 
@@ -165,13 +165,13 @@ def _detect_tls_expected(e: PlainEvidence) -> Detections:
     evidence="the handshake fails, and a plain request to the same port succeeds",
     fix="turn TLS off, as with http://, grpc:// or redis://, or connect to the TLS port",
 )
-def _detect_tls_not_offered(e: PlainEvidence) -> Detections:
+def _detect_tls_not_offered(e: PlainEvidence) -> Problems:
     plain = [
         a for a in e.variations.get(Variation.OTHER_SCHEME, ()) if a.is_answer and a.status != HTTPStatus.BAD_REQUEST
     ]
     if plain and e.always_fails("tls") and plain[0].ok:
         fix = "add tls=false to the URL; mongodb+srv:// uses TLS by default" if e.protocol == "mongodb" else ""
-        yield Detection(f"{e.failure}; without TLS: {plain[0]}", fix=fix)
+        yield Problem(f"{e.failure}; without TLS: {plain[0]}", fix=fix)
 
 
 @HANDSHAKES.add(
@@ -183,14 +183,14 @@ def _detect_tls_not_offered(e: PlainEvidence) -> Detections:
     fix="give the application a client certificate that the destination trusts",
     severity="suspected",
 )
-def _detect_tls_client_certificate_required(e: PlainEvidence) -> Detections:
+def _detect_tls_client_certificate_required(e: PlainEvidence) -> Problems:
     if e.failure and e.failure.marker == WANTS_CERTIFICATE:
         text = (
             f"the server asks for a client certificate, and answers requests without one with status {e.failure.status}"
         )
-        yield Detection(text, hop=_get_hop(e), severity="error")
+        yield Problem(text, hop=_get_hop(e), severity="error")
     elif e.needs_certificate:
-        yield Detection("the path works up to the TLS handshake; the trace has no client certificate")
+        yield Problem("the path works up to the TLS handshake; the trace has no client certificate")
 
 
 @HANDSHAKES.add(
@@ -200,8 +200,8 @@ def _detect_tls_client_certificate_required(e: PlainEvidence) -> Detections:
     evidence="the server sends the alert protocol_version or unrecognized_name, or offers only TLS 1.1 or older",
     fix="enable TLS 1.2 or later and the name {host} in the server",
 )
-def _detect_tls_handshake_rejected(e: PlainEvidence) -> Detections:
+def _detect_tls_handshake_rejected(e: PlainEvidence) -> Problems:
     if e.always_fails("tls", "TLSV1_ALERT_PROTOCOL_VERSION", "UNSUPPORTED_PROTOCOL"):
-        yield Detection(str(e.failure), fix="enable TLS 1.2 or later in the server")
+        yield Problem(str(e.failure), fix="enable TLS 1.2 or later in the server")
     elif e.always_fails("tls", "TLSV1_UNRECOGNIZED_NAME"):
-        yield Detection(str(e.failure), fix="give the server a certificate for the name {host}")
+        yield Problem(str(e.failure), fix="give the server a certificate for the name {host}")

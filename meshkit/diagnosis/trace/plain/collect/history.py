@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, is_ready
+from meshkit.base.model.problems import Hop
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.hops import Hop
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_state
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart
 from meshkit.diagnosis.trace.plain.collect.dns_path import list_dns_pods

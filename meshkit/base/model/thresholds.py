@@ -1,0 +1,24 @@
+"""Define when a path counts as lossy or slow. ``docs/reference/thresholds.md`` lists the values for users.
+
+Programs in pods contain this module, so it imports nothing.
+"""
+
+MAX_LOSS = 0.01
+"""The largest share of probes, connections or requests that a healthy path loses."""
+MIN_LOST = 2
+"""A single loss can be chance, however few were sent."""
+HEAVY_LOSS = 0.1
+"""The share of lost packets that can make a small request fail, because TCP does not resend packets fast enough."""
+
+# A trace doesn't know a path's usual latency, so its limits are absolute.
+SLOW_RESPONSE_S = 1.0
+"""The time above which a response is slow, without the round trips of the network."""
+SLOW_STEP_S = SLOW_RESPONSE_S / 2
+"""The time above which one step of a request is slow, such as a lookup or a handshake."""
+SLOW_ROUND_TRIP_S = 0.4
+"""Light in fiber needs 0.2 s to the other side of the earth and back."""
+
+
+def is_lossy(lost: float, sent: float) -> bool:
+    """Return whether a path loses more than a healthy one."""
+    return lost >= MIN_LOST and lost > MAX_LOSS * sent
