@@ -26,7 +26,8 @@ from meshkit.probes.mechanisms.postgres import PostgresTarget
 from meshkit.probes.mechanisms.redis import RedisTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
+from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.services.expose.pod.hosts import HostChecker
 from meshkit.services.expose.pod.names import REFUSAL

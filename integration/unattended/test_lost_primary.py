@@ -19,7 +19,7 @@ from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod import consul_values
 from meshkit.services.expose.pod.names import CACHE, PROXY, RULES
-from meshkit.services.expose.proxy_objects import SELECTOR
+from meshkit.services.expose.proxy_names import SELECTOR
 
 pytestmark = [pytest.mark.lab, pytest.mark.slow]
 

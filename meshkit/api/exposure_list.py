@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.summary import BROKEN
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
-from meshkit.services.expose import isolation, proxy_status, traffic_rules
+from meshkit.services.expose import isolation_outcomes, proxy_status, traffic_rules
 from meshkit.services.expose.pod.names import NO_PODS, READY, UNKNOWN
 from meshkit.services.expose.proxy_config import find_places
 
@@ -58,9 +58,9 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         survive_outage_s=exposure.outage_s or None,
         overflow_on=exposure.overflow,
         isolation={
-            str(exposure.get_origin(place)): isolation.UNKNOWN
+            str(exposure.get_origin(place)): isolation_outcomes.UNKNOWN
             if found is None
-            else isolation.get_outcome(exposure, place, found)
+            else isolation_outcomes.get_outcome(exposure, place, found)
             for place, found in outcomes.items()
         },
         proxies={

@@ -256,11 +256,11 @@ class Fleet:
         self, *, contexts: Sequence[str] = (), tags: Mapping[str, str] | Sequence[str] = (), namespace: str = ""
     ) -> FederationState:
         """Return the problems of any clusters and their scheduled probes, like ``meshkit status --no-mesh``."""
-        from meshkit.api import health
+        from meshkit.api import plain_health
         from meshkit.api.plain_clusters import ClusterChoice
 
         with self._attend() as caller:
-            return health.read_plain_status(caller, ClusterChoice(as_texts(contexts), as_pairs(tags), namespace))
+            return plain_health.read_plain_status(caller, ClusterChoice(as_texts(contexts), as_pairs(tags), namespace))
 
     def probe(
         self,

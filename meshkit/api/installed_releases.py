@@ -15,7 +15,7 @@ from meshkit.clusters import clients
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import differences, healing, losses, records, release_status, revisions, rollbacks
+from meshkit.deploy import differences, healing, inspection, losses, records, release_status, revisions, rollbacks
 from meshkit.deploy.candidates import Candidates
 from meshkit.deploy.field_types import LABEL, MAX_LABEL_LENGTH
 from meshkit.deploy.outcomes import UNREACHABLE, ClusterChange, HistoryEntry, ReleaseStatus, Rollout
@@ -60,7 +60,7 @@ def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, .
 
         def inspect(each: ReleaseStatus) -> ReleaseStatus:
             try:
-                return release_status.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
+                return inspection.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
             except (UnreachableError, ForbiddenError) as error:
                 return replace(each, state=UNREACHABLE, detail=error.text)
 

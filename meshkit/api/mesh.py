@@ -55,10 +55,13 @@ class Mesh:
 
     def check(self, *, deep: bool = False) -> CheckReport:
         """Run the health checks. ``deep`` also traces all paths and checks every service."""
-        from meshkit.api import health
+        if deep:
+            from meshkit.api.doctor import examine
+        else:
+            from meshkit.api.health import check as examine
 
         with self._connect(partial=deep) as (_, context):
-            return health.examine(context) if deep else health.check(context)
+            return examine(context)
 
     def trace(
         self,

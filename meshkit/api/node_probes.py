@@ -19,7 +19,7 @@ from meshkit.mesh.federation.datacenter_values import schedule_values
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
 from meshkit.probes import risks
-from meshkit.probes.node_control import measurement, node_schedules, selection, targets
+from meshkit.probes.node_control import collector_reader, measurement, selection, targets
 from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.node_control.selection import Nodes
 from meshkit.probes.nodes import node_report, planning
@@ -127,7 +127,7 @@ def _read_collectors(
     session: AnySession, by: str, expect: Sequence[str], *, errors: Mapping[str, MeshkitError], options: str = ""
 ) -> NodeReport:
     """Return the latest results of a schedule. ``errors`` has unreachable clusters, and ``options`` select all."""
-    found, failed = session.try_each(partial(node_schedules.read_results, session))
+    found, failed = session.try_each(partial(collector_reader.read_results, session))
     failed |= errors
     results = [each for each in found.values() if each]
     if not results:

@@ -16,7 +16,7 @@ from meshkit.clusters.contexts import find_context
 from meshkit.clusters.session import Session
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import discover
-from meshkit.probes.plain import installed_agents
+from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.agents import AgentPodRules
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 
@@ -92,7 +92,7 @@ class ClusterChoice:
     def connect_to_agents(self, caller: Caller) -> Connected:
         """Connect, and name the clusters as their schedule does, because contexts differ between machines."""
         found = self.connect(caller, SCHEDULE_NAMESPACE)
-        stored, _ = found.session.try_each(lambda cluster: installed_agents.read_name(found.session, cluster))
+        stored, _ = found.session.try_each(lambda cluster: agent_reader.read_name(found.session, cluster))
         renamed = tuple(replace(each, name=stored.get(each.name) or each.name) for each in found.clusters)
         if len({each.name for each in renamed if names.is_valid(each.name)}) < len(renamed):
             return found

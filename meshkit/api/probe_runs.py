@@ -31,10 +31,10 @@ from meshkit.probes.evaluation.expect import REFUSED, Condition, Verdict
 from meshkit.probes.evaluation.layers import order
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.node_control import node_schedules
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec, ScheduleSpec
 from meshkit.probes.reasons import OK, REFUSALS
+from meshkit.probes.series import Series
 from meshkit.probes.specs import node_entries, probes
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
 from meshkit.report import formatting

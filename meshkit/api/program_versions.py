@@ -15,7 +15,7 @@ from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all
 from meshkit.mesh.consul import versions
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.agent_names import PROBE_RELEASE
-from meshkit.services.expose import proxy_config, proxy_objects
+from meshkit.services.expose import proxy_config, proxy_names
 from meshkit.services.expose.pod.names import PROXY
 
 CALLS_PER_CLUSTER = 2
@@ -53,7 +53,7 @@ def _read_proxies(context: Context, dc: Datacenter, namespace: str) -> ProgramSt
     found = context.kube[dc.name].get(Ref("Deployment", PROXY, namespace))
     if found is None:
         return None
-    version = (get_value(found, "metadata.annotations") or {}).get(proxy_objects.VERSION, FIRST_VERSION)
+    version = (get_value(found, "metadata.annotations") or {}).get(proxy_names.VERSION, FIRST_VERSION)
     return _create_state("proxies", namespace=namespace, version=version)
 
 

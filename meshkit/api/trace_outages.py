@@ -14,7 +14,7 @@ from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import outage_records, schedules, sources
+from meshkit.probes.control import agent_reader, outage_records
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.addresses import get_namespace
@@ -73,10 +73,10 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
     """
 
     def read(cluster: Cluster) -> Records:
-        ask = partial(sources.read_page, session, cluster)
+        ask = partial(agent_reader.read_page, session, cluster)
         return outage_records.ask_agent(cluster, ask, since=time.time() - PERIOD_S).records
 
-    lookups = {each.name: partial(schedules.read_config_map, session, each) for each in clusters}
+    lookups = {each.name: partial(agent_reader.read_schedule_map, session, each) for each in clusters}
     config_maps, failed = call_all(lookups, TIMEOUT_S)
     scheduled = [each for each in clusters if config_maps.get(each.name)]
     found, errors = call_all({each.name: partial(read, each) for each in scheduled}, TIMEOUT_S)

@@ -12,7 +12,7 @@ from pydantic import ValidationError
 
 from meshkit.base.config import file, schema_base
 from meshkit.base.config.problem import Problem, Where, create_usage_error
-from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.deploy import release_values
 from meshkit.deploy.release import AppFile, Release

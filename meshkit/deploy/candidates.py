@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from meshkit.base.config.names import datacenter_name
-from meshkit.base.config.schema_base import describe_unknown
 from meshkit.base.config.tags import has_tags, parse_selectors
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.backends.kubeconfig_entries import ContextEntry, read_contexts
 from meshkit.clusters.cluster import PlainCluster

@@ -10,7 +10,7 @@ from meshkit.base.model.deletions import Deletion
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import object_drift, readiness, release_status, routed_services
+from meshkit.deploy import inspection, object_drift, readiness, routed_services
 from meshkit.deploy.object_drift import Drift
 from meshkit.deploy.records import Entry
 from meshkit.deploy.rollout import roll_out
@@ -27,7 +27,7 @@ def find_repairs(session: Session[PlainCluster], sites: Mapping[str, Site], *, s
         reason = (
             "its rollout is not finished"
             if site.is_unverified or not site.record.last.installed
-            else release_status.find_foreign_change(site)
+            else inspection.find_foreign_change(site)
         )
         if routed_services.find_routes(site.current.objects) and not routed_services.has_proxies(
             kube, cluster.namespace

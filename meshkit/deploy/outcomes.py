@@ -16,6 +16,9 @@ NOT_READY = "not ready"
 SECRET_DRIFT = "(only --heal-secrets discards it)"  # noqa: S105 - no secret
 """The end of a line of drift about a value in a Secret."""
 
+TASK = "deploy"
+"""The name under which the operations report their progress."""
+
 
 @dataclass(frozen=True)
 class ClusterChange:

@@ -17,9 +17,9 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.pod_problems import PodRules
 from meshkit.clusters.pods import PodWatcher, get_unready_reason
 from meshkit.clusters.session import Session
+from meshkit.deploy.outcomes import TASK
 from meshkit.deploy.rendered_objects import get_title
 
-TASK = "deploy"
 SETTLE_S = 5.0
 """Seconds for which pods without a probe must stay ready. Kubernetes calls them ready as soon as they start."""
 

@@ -135,6 +135,11 @@ def find_newest(found: Iterable[Record]) -> Record:
     return max(found, key=lambda each: (each.last.started, len(each.extent.skipped)), default=Record("", ""))
 
 
+def get_last_deploy(record: Record) -> str:
+    """Return when the last rollout of a record started."""
+    return max((each.started for each in record.entries if each.action == "deploy"), default="")
+
+
 def _parse(kube: Kube, found: Manifest) -> Record:
     formats.DEPLOYMENTS.check_object(found, "ConfigMap", kube.context)
     name = found["metadata"]["name"]

@@ -10,7 +10,7 @@ from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import Session
-from meshkit.deploy import readiness, rendered_objects, routed_services
+from meshkit.deploy import outcomes, rendered_objects, routed_services
 from meshkit.deploy.release import Check
 
 TIMEOUT_S = 10.0
@@ -72,7 +72,7 @@ def run_check(session: Session[PlainCluster], cluster: PlainCluster, check: Chec
         return next((problem for problem in problems if problem), "")
 
     try:
-        session.wait(readiness.TASK, cluster.name, pending, timeout_s=min(TIMEOUT_S, session.timeout_s))
+        session.wait(outcomes.TASK, cluster.name, pending, timeout_s=min(TIMEOUT_S, session.timeout_s))
     except DeadlineError as error:
         hint = "correct the release, or its checks in app.yaml"
         raise MeshkitError(

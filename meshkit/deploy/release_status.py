@@ -4,16 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
 from typing import NamedTuple
 
 from meshkit.clusters.backends.base.kube import Kube
-from meshkit.clusters.cluster import PlainCluster
-from meshkit.deploy import object_drift, readiness, records, rollbacks
-from meshkit.deploy.outcomes import CURRENT, DRIFTED, NOT_READY, RUNNING, STANDBY, HistoryEntry, ReleaseStatus
-from meshkit.deploy.records import Record
-from meshkit.deploy.run import ReleaseLease
-from meshkit.deploy.site import Site
+from meshkit.deploy import records
+from meshkit.deploy.outcomes import CURRENT, RUNNING, STANDBY, HistoryEntry, ReleaseStatus
+from meshkit.deploy.records import Record, get_last_deploy
+from meshkit.deploy.release_lease import ReleaseLease
 
 
 class Sighting(NamedTuple):
@@ -64,30 +61,6 @@ def summarize(seen: Mapping[str, Iterable[Sighting]]) -> list[ReleaseStatus]:
     return found
 
 
-def inspect(kube: Kube, cluster: PlainCluster, status: ReleaseStatus) -> ReleaseStatus:
-    """Add what Helm and the objects of a release report."""
-    site = Site.read(kube, replace(cluster, namespace=status.namespace), status.name)
-    found = replace(status, version=site.current.version, revision=site.current.number)
-    if status.state == RUNNING or site.is_unverified or not site.record.last.installed:
-        return found
-    if foreign := find_foreign_change(site):
-        return replace(found, state=DRIFTED, detail=foreign)
-    if drift := tuple(line for each in object_drift.find(kube, site) for line in (*each.lines, *each.spared)):
-        return replace(found, drift=drift, state=DRIFTED if status.healthy else status.state)
-    reason = status.healthy and readiness.find_unready(kube, status.namespace, site.current.objects)
-    return replace(found, state=NOT_READY, detail=reason) if reason else found
-
-
-def find_foreign_change(site: Site) -> str:
-    """Return what another program has done with Helm since the last rollout, or an empty string."""
-    current = site.current
-    if not current.chart:
-        return "another program has uninstalled the release"
-    if current.is_pending or (current.mark is None and current.number != site.record.last.before):
-        return f"another program has created revision {current.number} (status {current.status})"
-    return ""
-
-
 def list_history(cluster: str, sighting: Sighting) -> Iterator[HistoryEntry]:
     """Yield the entries of a record."""
     record = sighting.record
@@ -123,7 +96,7 @@ def _get_state(cluster: str, sighting: Sighting, newest: Record) -> tuple[str, s
         ), f"{run}: {last.stage or 'not started'}"
     if newest.last.action == "deploy" and cluster in newest.extent.skipped:
         return "behind", f"was unreachable during the rollout of {newest.last.version}"
-    if newest.last.action == "rollback" and last.revision and last.started == rollbacks.get_last_deploy(newest):
+    if newest.last.action == "rollback" and last.revision and last.started == get_last_deploy(newest):
         return "behind", "not rolled back yet"
     return (
         STANDBY if last.action == newest.last.action == "deploy" and cluster in newest.extent.standby else CURRENT,

@@ -11,7 +11,7 @@ from meshkit.clusters.backends.base.deployer import Deployer
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.deploy import helm_changes, losses, readiness, records, routed_services
-from meshkit.deploy.records import Action, Entry, Record
+from meshkit.deploy.records import Action, Entry, get_last_deploy
 from meshkit.deploy.rendered_objects import get_title
 from meshkit.deploy.revisions import Revision
 from meshkit.deploy.run import Run
@@ -175,8 +175,3 @@ class Rollback:
         readiness.wait_until_ready(session, cluster, goal.objects if readiness.is_watched(goal.mark) else ())
         text = f"restored revision {goal.number} of {run.name}" if goal.number else f"uninstalled {run.name}"
         session.observe(Finished(self.action, session.clock.monotonic() - began, cluster.name, text=text))
-
-
-def get_last_deploy(record: Record) -> str:
-    """Return when the last rollout of a record started."""
-    return max((each.started for each in record.entries if each.action == "deploy"), default="")

@@ -13,44 +13,16 @@ from typing import Any, Self
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Finished, Started
 from meshkit.clusters import command_events
-from meshkit.clusters.backends.base.kube import Kube, Manifest
+from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.lease import TIME, Lease, get_operator
 from meshkit.clusters.pods import CHECK_S
 from meshkit.clusters.session import Session
 from meshkit.deploy import history, preview, readiness, records
-from meshkit.deploy.records import Entry, Extent, Record
+from meshkit.deploy.records import Entry, Extent
+from meshkit.deploy.release_lease import ReleaseLease
 from meshkit.deploy.site import Site
-
-
-class ReleaseLease(Lease):
-    """The Lease of a release in one cluster. Each cluster has one, because operators can select different clusters."""
-
-    duration = timedelta(seconds=30)
-
-    @classmethod
-    def is_active(cls, kube: Kube, record: Record) -> bool:
-        """Return whether a run is changing a release."""
-        found = kube.get(replace(record.ref, kind="Lease"))
-        return found is not None and cls.is_held(found["spec"], kube.clock())
-
-    def acquire(self) -> None:
-        """Acquire the lease.
-
-        Wait for a killed run's lease to expire, but raise MeshkitError when its holder renews it.
-        """
-        renewals = set()
-
-        def pending() -> str:
-            spec = (self._kube.get(self._ref) or {}).get("spec", {})
-            renewals.add(spec.get("renewTime"))
-            if len(renewals) > 1 or not spec.get("holderIdentity") or not self.is_held(spec, self._kube.clock()):
-                return ""
-            return f"lease of {spec['holderIdentity'].partition('/')[0]} not expired yet"
-
-        self._session.wait(readiness.TASK, self._cluster.name, pending, timeout_s=2 * self.duration.total_seconds())
-        self.require()
 
 
 class Run:

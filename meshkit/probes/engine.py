@@ -16,9 +16,10 @@ from functools import partial
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.evaluation.summary import LATE_S
-from meshkit.probes.probe import PEERS, RETRY_PAUSE_S, Probe
+from meshkit.probes.probe import RETRY_PAUSE_S, Probe
 from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import PEERS
 from meshkit.probes.transport.handshake_budget import HandshakeBudget
 from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources

@@ -11,6 +11,7 @@ from meshkit.probes import mechanisms, target_json
 from meshkit.probes.labels import parse_labels
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.series import Series
 from meshkit.probes.transport.loop import Steps
 
 DEFAULT_TIMEOUT_S = 3.0
@@ -20,8 +21,6 @@ DEFAULT_INTERVAL_S = 10.0
 MIN_S = 1e-5
 MAX_S = 7 * 86400.0
 
-PEERS = "other nodes"
-"""The destination of a node's probes to the agents of its own cluster."""
 
 MAX_RETRIES = 5
 RETRY_PAUSE_S = 0.2
@@ -47,28 +46,6 @@ class ProbeTarget(Protocol):
 
         Raise ProbeFailed or OSError if the probe fails. At the deadline, the loop raises Expired in this generator.
         """
-
-
-@dataclass(frozen=True)
-class Series:
-    """The labels that group samples in summaries and metrics. They never contain addresses.
-
-    ``source`` and ``destination`` are datacenters (or ``local``). ``probe`` is a layer or a name from the user.
-    """
-
-    source: str
-    destination: str
-    service: str
-    probe: str
-
-    @property
-    def target(self) -> str:
-        """The destination and the service. Addresses outside the mesh have the same name in both."""
-        return self.service if self.destination == self.service else f"{self.destination}/{self.service}"
-
-    def __str__(self) -> str:
-        """Return the series as text for users."""
-        return f"{self.source} to {self.target}: {self.probe}"
 
 
 @dataclass(frozen=True)

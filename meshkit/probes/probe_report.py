@@ -13,7 +13,7 @@ from meshkit.probes.evaluation.layers import Link, links, order
 from meshkit.probes.evaluation.slo import Budget
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.outages.outage import Outage, index_by_series
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 TargetState = Literal["up", "path down", "target down", "unknown"]
 

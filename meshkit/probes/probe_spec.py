@@ -9,8 +9,9 @@ from typing import Any
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.labels import parse_labels
 from meshkit.probes.outages.settings import Webhook
-from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, Series, create_target
+from meshkit.probes.probe import DEFAULT_INTERVAL_S, DEFAULT_TIMEOUT_S, Probe, ProbeTarget, create_target
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.series import Series
 from meshkit.probes.target_json import find_references
 
 LAYER_PROBES = "layers"

@@ -4,22 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 
-from meshkit.probes.evaluation.summary import Summary
+from meshkit.probes.evaluation.summary import Summary, describe_delays
 from meshkit.probes.probe_report import TargetState, TargetStatus
 from meshkit.probes.reasons import PROBER_FAULTS
 
-UNHEALTHY_SHARE = 0.05
-"""Maximum share of late and skipped starts for a healthy agent."""
-
 Target = tuple[str, str, str]
 """Destination, service and probe."""
-
-
-def describe_delays(sent: int, late: int, skipped: int) -> str:
-    """Return how many probes an agent started late or skipped, or an empty string if the agent is healthy."""
-    starts = sent + skipped
-    is_healthy = late + skipped <= UNHEALTHY_SHARE * starts
-    return "" if is_healthy else f"{late} of {starts} probes started late, {skipped} skipped"
 
 
 def find_unhealthy_agents(summaries: Iterable[Summary]) -> dict[str, str]:

@@ -9,7 +9,7 @@ from ipaddress import IPv4Network
 from itertools import combinations
 
 from meshkit.base.config.problem import Problem
-from meshkit.base.config.schema_base import format_value
+from meshkit.base.config.wording import format_value
 from meshkit.base.errors import UsageError
 from meshkit.lab import topology
 from meshkit.provision.clouds import CLOUDS, LAB

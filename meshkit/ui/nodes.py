@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.node_control import node_schedules, selection
+from meshkit.probes.node_control import collector_reader, selection
 from meshkit.probes.nodes import diagnosis, node_report
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import NODE
@@ -33,7 +33,7 @@ class NodeReader:
     def read(self) -> NodeReport:
         """Return a report with this cluster only."""
         if self._now() >= self._due:
-            if results := node_schedules.read_results(self._session, self._cluster):
+            if results := collector_reader.read_results(self._session, self._cluster):
                 self._last = node_report.create_report([results], results.by)
                 self._due = self._now() + len(results.nodes) / READ_PER_S
             else:

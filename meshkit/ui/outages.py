@@ -7,7 +7,7 @@ from typing import Any
 
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import outage_records, results, sources
+from meshkit.probes.control import agent_reader, outage_records, results
 from meshkit.probes.outages.records import Records
 
 ALL_RESULTS_S = 60.0
@@ -29,7 +29,7 @@ class OutageReader:
         since = now - self._period_s
         try:
             recorded = outage_records.ask_agent(self._cluster, self._ask, since)
-        except sources.NoAgentError:
+        except agent_reader.NoAgentError:
             return Records.join(self._read_all(now))
         if recorded.since <= since or not with_estimates:
             return recorded.records

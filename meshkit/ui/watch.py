@@ -27,14 +27,14 @@ from meshkit.mesh.federation import observe
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.drift import list_differences
-from meshkit.probes.control import probe_agent, regions, sources
+from meshkit.probes.control import agent_reader, probe_agent, regions
 from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.outage import index_by_series
 from meshkit.probes.outages.records import Records
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.series import Series
 from meshkit.ui.events import Event, parse_revision, parse_warning
 from meshkit.ui.exposures import read_exposures
 from meshkit.ui.history import DAY_S, History
@@ -274,12 +274,12 @@ class ClusterWatcher:
             # Agents with results format 0 ignore the query.
             return [w for w in windows if probe in ("", w.series.probe) and to in ("", w.series.destination)]
         except (KeyError, TypeError, ValueError, AttributeError) as error:
-            raise UnreachableError(sources.UNPARSABLE, scope=dc.name) from error
+            raise UnreachableError(agent_reader.UNPARSABLE, scope=dc.name) from error
 
     def _ask_agent(self, dc: Cluster, path: str) -> Any:
         """Return a JSON document from the agent. Use the same pod until a request fails."""
-        pod = self._pods.pop(dc.name, "") or sources.find_agent_pod(self._context, dc)
-        document = sources.read_page(self._context, dc, path, pod)
+        pod = self._pods.pop(dc.name, "") or agent_reader.find_agent_pod(self._context, dc)
+        document = agent_reader.read_page(self._context, dc, path, pod)
         self._pods[dc.name] = pod
         return document
 

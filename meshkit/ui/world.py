@@ -19,7 +19,7 @@ from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.probes.outages.records import Records
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 from meshkit.ui.history import History
 from meshkit.ui.traffic import ClusterTraffic
 

@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.probes.engine import Engine
-from meshkit.probes.probe import Probe, Series, create_target, list_references
+from meshkit.probes.probe import Probe, create_target, list_references
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 LATE_S = 0.05

@@ -14,9 +14,10 @@ from meshkit.probes.node_control import targets
 from meshkit.probes.nodes import planning
 from meshkit.probes.nodes.inventory import Node
 from meshkit.probes.nodes.results import DNS, PEERS, NodeResults, compact
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import ProbeSpec
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.probes.specs.request import parse_pace
 
 GATEWAYS = {"eks": [("192.0.2.1", 443)], "gke": [("192.0.2.2", 443)]}

@@ -45,7 +45,7 @@ from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod.recent import COLUMNS
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 LATENCY_S = 0.05
 DAY_S = 86_400

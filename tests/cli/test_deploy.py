@@ -20,7 +20,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.deploy import object_drift, records
 from meshkit.deploy.records import Record
-from meshkit.deploy.run import ReleaseLease
+from meshkit.deploy.release_lease import ReleaseLease
 from meshkit.deploy.site import Site
 
 DEPLOY, ROLLBACK = "deploy -f app.yaml --yes", "deploy rollback backend --yes"

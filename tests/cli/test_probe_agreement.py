@@ -25,9 +25,10 @@ from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.pod.live_results import LiveResults
 from meshkit.probes.pod.run import Collector
 from meshkit.probes.pod.schedule import create_schedule
-from meshkit.probes.probe import Probe, Series, group_expectations
+from meshkit.probes.probe import Probe, group_expectations
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 NOW = time.time()
 DAY = 86400.0

@@ -19,9 +19,9 @@ from meshkit.cli.probe import output
 from meshkit.cli.probe.options import Form
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.report.probes import remarks
 
 

@@ -9,9 +9,9 @@ import pytest
 
 from meshkit.cli.probe import screen
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 BEGAN = 1_790_000_000.0
 EMPTY = ProbeReport("mesh", BEGAN, BEGAN, ())

@@ -12,7 +12,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.exports import definitions, removal
 from meshkit.services.exports.preflight import GKE_IMPORTS
-from meshkit.services.expose import isolation
+from meshkit.services.expose import isolation_outcomes
 from meshkit.services.expose.pod.names import NO_PODS, PROXY, RULES
 
 
@@ -141,7 +141,7 @@ def test_annotation_with_address_gets_its_range(on):
 
 
 def test_list_shows_who_may_call_too(on, run, monkeypatch):
-    monkeypatch.setattr(isolation, "read", lambda *_: {"controller": isolation.ISOLATED})
+    monkeypatch.setattr(isolation_outcomes, "read", lambda *_: {"controller": isolation_outcomes.ISOLATED})
     assert run("expose list").out.rstrip().endswith("isolated")
     on.export("eks", annotations={"meshkit.dev/allow-namespaces": "bank"})
     assert "isolated; open to bank" in run("expose list").out

@@ -12,7 +12,7 @@ from fakes.kube import FakeCluster
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.consul.names import DNS_SERVICE
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 COREFILE = ".:53 {\n    errors\n    kubernetes cluster.local\n    forward . /etc/resolv.conf\n    reload\n}\n"
 USERS_ADDRESS = "10.43.0.53"

@@ -7,8 +7,9 @@ import sys
 from typing import Any
 
 from meshkit.probes.engine import Engine
-from meshkit.probes.probe import Probe, Series, create_target, parse_probe
+from meshkit.probes.probe import Probe, create_target, parse_probe
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 SERIES = Series("local", "there", "service", "test")

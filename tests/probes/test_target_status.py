@@ -6,8 +6,8 @@ import pytest
 
 from meshkit.probes import target_status
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import TargetStatus
+from meshkit.probes.series import Series
 
 
 def seen(source: str, *, ok: int = 0, failed: int = 0, late: int = 0, skipped: int = 0) -> Summary:

@@ -11,9 +11,9 @@ from meshkit.probes import target_status
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetStatus
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 BEGAN = 1_790_000_000.0
 WINDOW_S = 60.0

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.series import Series
 from meshkit.report.probes.matrix import as_matrix
 from report.probe_reports import create_report
 

@@ -17,9 +17,9 @@ from rich.console import Console
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import GATEWAY, MESH, NETWORK, RPC
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetStatus
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.report import formatting, probes
 from meshkit.report.html.probes import as_html
 from meshkit.report.probes.csv_report import COLUMNS, FORMULA

@@ -19,12 +19,12 @@ from meshkit.mesh.federation import markers, runner, shared_state
 from meshkit.mesh.federation.markers import Marker
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.state.state_directory import State, root
-from meshkit.probes.control import probe_agent, results, schedules
+from meshkit.probes.control import agent_program, results, schedules
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import config, schedule
 from meshkit.probes.pod.chunks import read_results
 from meshkit.probes.pod.history import History
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 from meshkit.probes.specs import probes
 from released import COMMITS, Release, extract
 
@@ -122,7 +122,7 @@ def test_schedule_is_read_whole(mesh: FakeFederation) -> None:
 
 def test_new_cron_jobs_find_their_program_before_the_agent_is_upgraded(mesh: FakeFederation) -> None:
     runner.run(mesh.next_run())
-    archive = Ref("ConfigMap", probe_agent.get_archive_name(), "consul")
+    archive = Ref("ConfigMap", agent_program.get_archive_name(), "consul")
     mesh.clusters["aks"].remove(archive)
     mesh_schedules.deploy_schedule(mesh.context(), probes.load(HERE / "probes.yaml", ["aks", "eks"]))
     assert mesh.clusters["aks"].get(archive)

@@ -29,8 +29,8 @@ from meshkit.probes.pod.chunks import create_chunk, create_config_map
 from meshkit.probes.pod.job import append_results
 from meshkit.probes.pod.schedule import ScheduleSource
 from meshkit.probes.pod.store import LABELS, SEGMENT, Store
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
+from meshkit.probes.series import Series
 
 CANARY = "canary-7d1e"
 NEWER = {"metadata": {"annotations": {formats.ANNOTATION: "2"}}}

@@ -6,7 +6,7 @@ from meshkit.diagnosis.health.paths import AgentResults, Measurement
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Records
 from meshkit.probes.outages.windows import estimate
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 from meshkit.ui.events import list_events
 from meshkit.ui.history import History
 from meshkit.ui.overview import create_overview

@@ -29,8 +29,8 @@ from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.pod.recent import COLUMNS
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.series import Series
 from meshkit.ui.actions import Actions
 from meshkit.ui.events import Event
 from meshkit.ui.history import History

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any
 
-from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import DEFAULT, ProxySettings
 

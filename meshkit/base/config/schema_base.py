@@ -5,10 +5,8 @@ A field's ``description`` completes the message "expected ...". Pydantic's messa
 
 from __future__ import annotations
 
-import difflib
-import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator
 from typing import Annotated, Any, ClassVar, get_args
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -17,10 +15,7 @@ from pydantic_core import ErrorDetails, PydanticCustomError
 
 from meshkit.base.config.names import LEGAL_NAME, MAX_NAME_LENGTH
 from meshkit.base.config.problem import MAX_PROBLEMS, Problem, Where
-from meshkit.base.redaction.messages import shorten
-
-MAX_VALUE_LENGTH = 60
-"""Maximum number of characters that an error quotes from an invalid value."""
+from meshkit.base.config.wording import describe_unknown, format_value
 
 _OWN_MESSAGE = "own_message"
 
@@ -60,24 +55,6 @@ def problems(error: ValidationError, root: type[SchemaModel], hidden: Callable[[
         if where and hidden(where) and re.search("[:= ]", where[-1]):  # a value in the place of a key
             where = where[:-1]
         yield Problem(where, text, _hint(found))
-
-
-def format_value(value: Any) -> str:
-    """Format a value for an error message."""
-    if value is None:
-        return "nothing"
-    if isinstance(value, Mapping):
-        return "a mapping"
-    if isinstance(value, list):
-        return "a list"
-    text = json.dumps(value, ensure_ascii=not str(value).isprintable())
-    return text if len(text) <= MAX_VALUE_LENGTH else f"{shorten(text, MAX_VALUE_LENGTH)}..."
-
-
-def describe_unknown(name: str, known: Sequence[str], what: str = "key") -> str:
-    """Return a message for an unknown name, with the most similar known name or all known names."""
-    near = difflib.get_close_matches(name, known, n=1)
-    return f"unknown {what}, " + (f"did you mean {near[0]}?" if near else f"expected one of {', '.join(known)}")
 
 
 def _text(found: ErrorDetails, where: Where, root: type[SchemaModel], hidden: Callable[[Where], bool]) -> str:

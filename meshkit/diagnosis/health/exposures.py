@@ -12,9 +12,8 @@ from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 from meshkit.mesh.checks.check import Check, Violation
+from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, State
 from meshkit.services.exports.pod.documents import Problem as ExportProblem
-from meshkit.services.exports.pod.documents import State
-from meshkit.services.exports.pod.plans import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES
 
 CATEGORY = "exposures"
 EXPORT_PROBLEM = "export_problem"

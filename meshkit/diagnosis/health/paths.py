@@ -8,11 +8,11 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from meshkit.base.errors import NotFoundError, UnreachableError
-from meshkit.probes.control.sources import UNPARSABLE
+from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod.recent import COLUMNS, RecentSeries
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 State = Literal["ok", "slow", "lossy", "down", "unknown"]
 WORKING: tuple[State, ...] = ("ok", "slow", "lossy")

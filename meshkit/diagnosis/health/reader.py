@@ -21,8 +21,8 @@ from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.collect import gather
 from meshkit.mesh.federation import drift, observe, placement
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import schedules, sources
-from meshkit.probes.node_control import node_schedules
+from meshkit.probes.control import agent_reader
+from meshkit.probes.node_control import collector_reader
 from meshkit.probes.nodes import node_report
 from meshkit.probes.nodes.node_report import NodeReport
 
@@ -109,7 +109,7 @@ def read_releases(session: AnySession, cluster: Cluster) -> list[Sighting]:
 
 def has_schedule(session: AnySession, cluster: Cluster) -> bool:
     """Return whether probes are scheduled in a cluster."""
-    return schedules.read_config_map(session, cluster) is not None
+    return agent_reader.read_schedule_map(session, cluster) is not None
 
 
 def _read_state(context: Context) -> FederationState:
@@ -132,10 +132,10 @@ def _read_workloads(session: AnySession, cluster: Cluster) -> Workloads:
 
 
 def _read_schedule(session: AnySession, cluster: Cluster) -> Workloads:
-    ask = partial(sources.read_page, session, cluster, pod=sources.find_agent_pod(session, cluster))
+    ask = partial(agent_reader.read_page, session, cluster, pod=agent_reader.find_agent_pod(session, cluster))
     results = paths.read_results(cluster.name, ask, session.clock.now().timestamp())
     try:
-        nodes = node_schedules.read_results(session, cluster)
+        nodes = collector_reader.read_results(session, cluster)
     except MeshkitError as error:
         return Workloads(results, Unreadable.from_error(error))
     return Workloads(results, node_report.create_report([nodes], nodes.by) if nodes else None)

@@ -14,8 +14,8 @@ from meshkit.mesh.consul.names import probe_service
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.inventory import NOT_READY, SILENT
 from meshkit.probes.nodes.node_report import NodeReport, describe_untested
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import REASONS
+from meshkit.probes.series import Series
 
 Paths = Mapping[tuple[str, str], Path]
 T = TypeVar("T")

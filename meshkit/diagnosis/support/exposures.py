@@ -14,7 +14,7 @@ from meshkit.diagnosis.support.document import File, UnavailableItem
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.exports.manifests import COMPONENT
-from meshkit.services.expose import proxy_config, proxy_objects, proxy_status
+from meshkit.services.expose import proxy_config, proxy_names, proxy_status
 
 
 def read_proxies(context: Context, dc: Datacenter, since_s: float) -> Iterator[File | UnavailableItem]:
@@ -49,7 +49,7 @@ def _read_namespace(context: Context, dc: Datacenter, place: Place, since_s: flo
     folder = f"proxies/{place}"
     objects = {}
     for kind in ("Pod", "Deployment", "Service", "NetworkPolicy"):
-        found = objects[kind] = list(context.kube[dc.name].list(kind, dc.namespace, selector=proxy_objects.SELECTOR))
+        found = objects[kind] = list(context.kube[dc.name].list(kind, dc.namespace, selector=proxy_names.SELECTOR))
         yield File(f"{folder}/{get_plural(kind)}.json", *describe_objects(found))
     for pod in (each["metadata"]["name"] for each in objects["Pod"]):
         path = f"{folder}/status/{pod}.json"

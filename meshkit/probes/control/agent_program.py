@@ -1,7 +1,9 @@
 """Declare the agent's program."""
 
+from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.programs.libraries import HTTP2
 from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.probes.control import agent_names
 
 UNUSED_DNS = (
     "dns/*async*",
@@ -49,3 +51,9 @@ AGENT = Program(
     libraries=(*HTTP2, "dns/*"),
     excluded=("meshkit/base/compatibility/command_line.py", *UNUSED_DNS),
 )
+
+
+@Once
+def get_archive_name() -> str:
+    """Return the name of the ConfigMap with the agent's program from this version of meshkit."""
+    return agent_names.agent_archive(AGENT.digest)

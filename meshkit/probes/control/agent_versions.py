@@ -8,7 +8,7 @@ from meshkit.base.errors import UsageError
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes import target_json
-from meshkit.probes.control import sources
+from meshkit.probes.control import agent_reader
 from meshkit.probes.evaluation import expect
 from meshkit.probes.probe import NEW_FIELDS, Probe
 from meshkit.probes.probe_spec import ProbeSpec
@@ -39,6 +39,6 @@ def check_schedule(session: AnySession, cluster: Cluster, entries: Iterable[Prob
 def _require(session: AnySession, cluster: Cluster, options: set[str]) -> None:
     if not options or isinstance(cluster, PlainCluster):  # these clusters always get the current agent
         return
-    if "secrets" not in sources.read_page(session, cluster, "/health"):
+    if "secrets" not in agent_reader.read_page(session, cluster, "/health"):
         text = f"the mesh probe is too old for {', '.join(sorted(options))}"
         raise UsageError(text, "upgrade the mesh probes: meshkit federate", scope=cluster.name)

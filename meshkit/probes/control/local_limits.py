@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 from meshkit.base.errors import UsageError
 from meshkit.probes.mechanisms.path import PathTarget
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LOCAL
+from meshkit.probes.series import Series
 from meshkit.probes.transport.route import read_proxy_variable
 
 ACCURACY = (

@@ -10,7 +10,7 @@ from typing import Any
 from meshkit.base.errors import NotFoundError, UnreachableError
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import sources
+from meshkit.probes.control import agent_reader
 from meshkit.probes.control.agent_names import PROBES_OBJECTS
 from meshkit.probes.outages.records import Records
 from meshkit.probes.pod.chunks import DAMAGE, read_results
@@ -43,7 +43,7 @@ def ask_agent(cluster: Cluster, ask: Callable[[str], Any], since: float) -> Reco
             problems=list(_list_problems(page)),
         )
     except DAMAGE as error:
-        raise UnreachableError(sources.UNPARSABLE, scope=cluster.name) from error
+        raise UnreachableError(agent_reader.UNPARSABLE, scope=cluster.name) from error
 
 
 def read_stored(session: AnySession, cluster: Cluster) -> Recorded:

@@ -18,7 +18,7 @@ from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_names
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
-from meshkit.probes.control.agent_program import AGENT
+from meshkit.probes.control.agent_program import AGENT, get_archive_name
 from meshkit.probes.pod.history import ROLL_UPS, count_merged_segments
 from meshkit.probes.pod.outages import storage
 
@@ -28,12 +28,6 @@ ARCHIVE_SELECTOR = "app=mesh-probe,component=agent"
 
 SEGMENTS = 8
 """The chart's default number of ConfigMaps for results."""
-
-
-@Once
-def get_archive_name() -> str:
-    """Return the name of the ConfigMap with the agent's program from this version of meshkit."""
-    return agent_names.agent_archive(AGENT.digest)
 
 
 def is_absent(session: AnySession, cluster: Cluster) -> bool:

@@ -22,7 +22,7 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes import risks
-from meshkit.probes.control import outage_records, probe_agent, regions, run_reports, schedules, sources
+from meshkit.probes.control import agent_reader, outage_records, probe_agent, regions, run_reports, schedules
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
 from meshkit.probes.control.outage_records import Recorded
 from meshkit.probes.evaluation.summary import Summary
@@ -31,8 +31,9 @@ from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.outages.windows import estimate
 from meshkit.probes.pod import history
 from meshkit.probes.pod.chunks import read_results
-from meshkit.probes.probe import Series, group_expectations
+from meshkit.probes.probe import group_expectations
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.series import Series
 
 JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"
 """Start of the names of the ConfigMaps with results of CronJobs."""
@@ -115,8 +116,8 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
         part.recorded = outage_records.read_stored(session, cluster)
         return
     try:
-        ask = partial(sources.read_page, session, cluster, pod=sources.find_agent_pod(session, cluster))
-    except sources.NoAgentError:
+        ask = partial(agent_reader.read_page, session, cluster, pod=agent_reader.find_agent_pod(session, cluster))
+    except agent_reader.NoAgentError:
         part.recorded = outage_records.read_stored(session, cluster)
         raise
     answer = ask(f"/results?since={since:.3f}")
@@ -124,7 +125,7 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
         part.notes += [_describe_unreadable(cluster, *each) for each in dict(answer.get("unreadable", {})).items()]
         part.windows = list(_parse_summaries(answer["windows"], since))
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise UnreachableError(sources.UNPARSABLE, scope=cluster.name) from error
+        raise UnreachableError(agent_reader.UNPARSABLE, scope=cluster.name) from error
     try:
         part.recorded = outage_records.ask_agent(cluster, ask, since)
     except UnreachableError as error:

@@ -9,9 +9,9 @@ from meshkit.probes import target_status
 from meshkit.probes.control import local_limits
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
+from meshkit.probes.series import Series
 
 NOT_PERMITTED = "not_permitted"
 

@@ -22,13 +22,14 @@ from meshkit.base.process.repeats import repeat
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import agent_versions, local_limits, sources
+from meshkit.probes.control import agent_reader, agent_versions, local_limits, sources
 from meshkit.probes.control.credentials import Credentials
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod.run_input import RunInput
-from meshkit.probes.probe import Probe, Series, group_expectations, list_references
+from meshkit.probes.probe import Probe, group_expectations, list_references
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
+from meshkit.probes.series import Series
 from meshkit.probes.target_json import find_references
 from meshkit.probes.transport.handshake_budget import MAX_PAUSE_S
 
@@ -197,7 +198,7 @@ class _Run:
         if source == LOCAL:
             return sources.run_locally(request, until, self.stop.is_set)
         cluster = self.session.get_cluster(source)
-        name = self.plan.pods.get(source) or sources.find_agent_pod(self.session, cluster)
+        name = self.plan.pods.get(source) or agent_reader.find_agent_pod(self.session, cluster)
         pod = Ref("Pod", name, cluster.namespace)
         return sources.run_in_pod(self.session.kube[source], pod, request, until, self.stop.is_set)
 

@@ -24,15 +24,17 @@ from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.probes import target_json
-from meshkit.probes.control import nearby, probe_agent, sources
+from meshkit.probes.control import agent_reader, nearby, probe_agent
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
+from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.outages.settings import OutageSettings
-from meshkit.probes.probe import Probe, Series, list_references, parse_probe
+from meshkit.probes.probe import Probe, list_references, parse_probe
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, ProbeSpec, ScheduleSpec
+from meshkit.probes.series import Series
 
 TASK = "schedule"
 CHART = helm_releases.get_charts_directory() / "mesh-probe-schedule"
@@ -119,7 +121,7 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
     helm_releases.install(session, TASK, cluster, release)
     record_command(session, "probe schedule", [cluster])
     pending = partial(_find_agent_problem, session, cluster)
-    hint = sources.choose_hint(cluster, "run all health checks: meshkit check")
+    hint = agent_reader.choose_hint(cluster, "run all health checks: meshkit check")
     session.wait(TASK, cluster.name, pending, hint=hint, pods={cluster.name: PROBE_SELECTOR})
 
 
@@ -214,7 +216,7 @@ def _find_agent_problem(session: AnySession, cluster: Cluster) -> str:
     if found is None:
         return f"ConfigMap {SCHEDULE_RELEASE} not created yet"
     digest = hashlib.sha256(found["data"]["probes.json"].encode()).hexdigest()
-    pod = sources.find_agent_pod(session, cluster)
+    pod = agent_reader.find_agent_pod(session, cluster)
     status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, "/health")
     try:
         used = json.loads(body)["schedule"]
@@ -228,17 +230,10 @@ def _find_agent_problem(session: AnySession, cluster: Cluster) -> str:
     return "" if status == HTTPStatus.OK else f"the probe agent is unhealthy: HTTP status {status}"
 
 
-def read_config_map(session: AnySession, cluster: Cluster) -> Manifest | None:
-    """Return the ConfigMap with the schedule. Raise MeshkitError if it has a newer format."""
-    found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace))
-    formats.SCHEDULE.check_object(found, "ConfigMap", cluster.name)
-    return found
-
-
 def _read_config_maps(session: AnySession, cluster: Cluster) -> tuple[Manifest | None, Manifest | None]:
     """Return the ConfigMaps of the agent and of the CronJobs."""
     jobs = Ref("ConfigMap", f"{SCHEDULE_RELEASE}-jobs", cluster.namespace)
-    return read_config_map(session, cluster), session.kube[cluster.name].get(jobs)
+    return read_schedule_map(session, cluster), session.kube[cluster.name].get(jobs)
 
 
 def _parse_schedule(cluster: Cluster, found: Manifest | None, jobs: Manifest | None) -> InstalledSchedule | None:

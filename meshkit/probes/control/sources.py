@@ -5,7 +5,6 @@ The agent and the process read a request from stdin and write one result per lin
 
 from __future__ import annotations
 
-import json
 import subprocess
 import sys
 import threading
@@ -13,25 +12,16 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from http import HTTPStatus
-from typing import IO, Any
+from typing import IO
 
-from meshkit.base.errors import DeadlineError, MeshkitError, NotFoundError, UnreachableError
-from meshkit.base.kubernetes import kubectl
+from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.clusters.backends.base.kube import Kube, Ref
-from meshkit.clusters.cluster import Cluster, PlainCluster
-from meshkit.clusters.session import AnySession
-from meshkit.probes.control.agent_names import AGENT_CONTAINER, AGENT_PORT, PROBE_SELECTOR
+from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe_spec import LOCAL
 
 COMMAND = tuple(AGENT.create_command("run"))
-UNPARSABLE = "can't parse the response of the probe agent"
-
-
-class NoAgentError(UnreachableError):
-    """The cluster responds, but its agent is not ready."""
 
 
 def run_in_pod(
@@ -44,36 +34,6 @@ def run_in_pod(
             yield line
             with suppress(MeshkitError):  # the program has ended, or reading reports the lost connection
                 request.send_update(execution.send)
-
-
-def find_agent_pod(session: AnySession, cluster: Cluster) -> str:
-    """Return the name of a pod whose agent is ready."""
-    pods = session.kube[cluster.name].list("Pod", cluster.namespace, selector=PROBE_SELECTOR)
-    for pod in pods:
-        states = pod.get("status", {}).get("containerStatuses", ())
-        if any(state["name"] == AGENT_CONTAINER and state.get("ready") for state in states):
-            return str(pod["metadata"]["name"])
-    hint = choose_hint(cluster, "reinstall the probe agent: meshkit federate")
-    raise NoAgentError("no probe agent is ready", hint=hint, scope=cluster.name)
-
-
-def read_page(session: AnySession, cluster: Cluster, path: str, pod: str = "") -> Any:
-    """Return a JSON document from the agent in a pod (default: the ready one)."""
-    pod = pod or find_agent_pod(session, cluster)
-    status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, path)
-    if status != HTTPStatus.OK:
-        kind = NotFoundError if status == HTTPStatus.NOT_FOUND else UnreachableError
-        raise kind(f"the probe agent returned HTTP status {status}", scope=cluster.name)
-    try:
-        return json.loads(body)
-    except ValueError as error:
-        raise UnreachableError(UNPARSABLE, scope=cluster.name) from error
-
-
-def choose_hint(cluster: Cluster, in_federation: str) -> str:
-    """Return the hint for an agent that doesn't work. Commands for federations don't help with plain clusters."""
-    show = f"{kubectl(cluster.context, cluster.namespace)} describe deployments,pods -l {PROBE_SELECTOR}"
-    return f"look for the cause: {show}" if isinstance(cluster, PlainCluster) else in_federation
 
 
 def run_locally(request: RunInput, until: float, is_stopped: Callable[[], bool]) -> Iterator[bytes]:

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.session import AnySession
-from meshkit.probes.control import schedule_secrets, schedules, sources
+from meshkit.probes.control import agent_reader, schedule_secrets, schedules
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.control.agent_program import AGENT
 from meshkit.probes.outages.settings import Webhook
@@ -33,7 +33,9 @@ def check(session: AnySession, webhook: Webhook | None, clusters: Iterable[Clust
             raise UsageError(
                 error.text, schedule_secrets.create_hint(cluster, webhook.url), scope=cluster.name
             ) from None
-        if not isinstance(cluster, PlainCluster) and "webhook" not in sources.read_page(session, cluster, "/health"):
+        if not isinstance(cluster, PlainCluster) and "webhook" not in agent_reader.read_page(
+            session, cluster, "/health"
+        ):
             hint = "upgrade the mesh probes: meshkit federate"
             raise UsageError("the mesh probe is too old to send notifications", hint, scope=cluster.name)
 
@@ -53,7 +55,7 @@ def _send_test(session: AnySession, cluster: Cluster) -> bool:
     found = schedules.read_schedule(session, cluster)
     if found is None or found.outages.webhook is None:
         return False
-    pod = sources.find_agent_pod(session, cluster)
+    pod = agent_reader.find_agent_pod(session, cluster)
     with session.kube[cluster.name].exec(pod, cluster.namespace, AGENT_CONTAINER, COMMAND) as execution:
         execution.send(b"send\n")
         lines = list(execution.lines(time.monotonic() + TIMEOUT_S, lambda: False))

@@ -22,9 +22,9 @@ from dataclasses import dataclass
 
 from meshkit.probes.evaluation import dns_records
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import MISSING_RECORDS, OK, REFUSALS, WRONG_RECORDS, format_one_line
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 REACHABLE = "reachable"
 REFUSED = "refused"

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 NETWORK = "network"
 GATEWAY = "gateway"

@@ -8,8 +8,8 @@ from fractions import Fraction
 
 from meshkit.base.errors import UsageError
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import PROBER_FAULTS
+from meshkit.probes.series import Series
 
 MERGED_S = 900.0
 """Minimum length of merged windows. Such a window has its full length even if the agent ran for only a part of it."""

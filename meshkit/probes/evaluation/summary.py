@@ -8,9 +8,9 @@ from typing import Any, Literal
 
 from meshkit.probes.evaluation import dns_records
 from meshkit.probes.evaluation.stats import Sketch, check_count, check_seconds, wilson_interval
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import OK
 from meshkit.probes.sample import Clock, Sample
+from meshkit.probes.series import Series
 
 LATE_S = 0.05
 """Maximum delay in seconds of a punctual start. Starts with a longer delay count as late."""
@@ -229,6 +229,17 @@ class Summary:
             begin, end = data["certificate"]
             values["certificate"] = float(begin), float(end)
         return cls(**values)
+
+
+UNHEALTHY_SHARE = 0.05
+"""Maximum share of late and skipped starts for a healthy agent."""
+
+
+def describe_delays(sent: int, late: int, skipped: int) -> str:
+    """Return how many probes an agent started late or skipped, or an empty string if the agent is healthy."""
+    starts = sent + skipped
+    is_healthy = late + skipped <= UNHEALTHY_SHARE * starts
+    return "" if is_healthy else f"{late} of {starts} probes started late, {skipped} skipped"
 
 
 def _text(value: Any) -> Any:

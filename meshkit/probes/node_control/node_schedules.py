@@ -1,15 +1,12 @@
-"""Add the agents of all nodes to a cluster's schedule, and read the results of their collector."""
+"""Add the agents of all nodes and their collector to a cluster's schedule."""
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from http import HTTPStatus
 from typing import Any
 
-from meshkit.base.errors import ForbiddenError, UnreachableError, UsageError
-from meshkit.base.kubernetes import is_ready, kubectl
+from meshkit.base.errors import ForbiddenError, UsageError
 from meshkit.clusters.backends.base.kube import Permission, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.pods import get_unready_reason
@@ -17,9 +14,8 @@ from meshkit.clusters.session import AnySession
 from meshkit.probes.control.agent_names import COLLECTOR, COLLECTOR_SELECTOR
 from meshkit.probes.node_control import targets
 from meshkit.probes.nodes.inventory import NODE, ZONE
-from meshkit.probes.nodes.results import PEERS, NodeResults
+from meshkit.probes.nodes.results import PEERS
 from meshkit.probes.pod.node_agent import KEPT, KEPT_FOR_PEERS
-from meshkit.probes.pod.node_protocol import METRICS_PORT
 from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LAYER_PROBES, ProbeSpec
 
@@ -82,23 +78,3 @@ def wait_for_collector(session: AnySession, task: str, cluster: Cluster) -> None
     ref = Ref("Deployment", COLLECTOR, cluster.namespace)
     pods = {cluster.name: COLLECTOR_SELECTOR}
     session.wait(task, cluster.name, lambda: get_unready_reason(kube.get(ref), "node collector"), pods=pods)
-
-
-def read_results(session: AnySession, cluster: Cluster) -> NodeResults | None:
-    """Return the latest results of a cluster's nodes, or None if its schedule has no probes from nodes."""
-    kube = session.kube[cluster.name]
-    listed = kube.list("Pod", cluster.namespace, selector=COLLECTOR_SELECTOR)
-    pods = [pod for pod in listed if not pod["metadata"].get("deletionTimestamp")]
-    if not pods and kube.get(Ref("Deployment", COLLECTOR, cluster.namespace)) is None:
-        return None
-    hint = f"look for the cause: {kubectl(cluster.context, cluster.namespace)} describe pods -l {COLLECTOR_SELECTOR}"
-    pod = next(filter(is_ready, pods), None)
-    if pod is None:
-        raise UnreachableError("the node collector is not ready", hint=hint, scope=cluster.name)
-    status, body = kube.pod_get(pod["metadata"]["name"], cluster.namespace, METRICS_PORT, "/results")
-    if status != HTTPStatus.OK:
-        raise UnreachableError(f"the node collector returned HTTP status {status}", hint=hint, scope=cluster.name)
-    try:
-        return replace(NodeResults.from_json(json.loads(body)), cluster=cluster.name)
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise UnreachableError("can't parse the response of the node collector", hint, scope=cluster.name) from error

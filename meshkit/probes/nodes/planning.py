@@ -15,8 +15,9 @@ from meshkit.probes.mechanisms.dns import DnsTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.nodes.inventory import POOL, ZONE, Node
 from meshkit.probes.nodes.results import DNS, PEERS
-from meshkit.probes.probe import Probe, ProbeTarget, Series
+from meshkit.probes.probe import Probe, ProbeTarget
 from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.series import Series
 
 RINGS = (ZONE, POOL, "", "", "", "")
 """Each node probes the next node in each ring. A ring with an attribute keeps the nodes of each group together."""

@@ -6,13 +6,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, fields, replace
 from typing import Any
 
-from meshkit.probes import probe
+from meshkit.probes import series
 from meshkit.probes.evaluation.stats import Sketch
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes.inventory import NODE, Node
 
 # The names of the targets in a node's own cluster. They contain a space, so that no cluster can have them.
-PEERS = probe.PEERS
+PEERS = series.PEERS
 DNS = "cluster DNS"
 
 

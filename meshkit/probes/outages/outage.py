@@ -9,8 +9,8 @@ from typing import Literal
 
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.outages.records import KINDS, Episode, Evidence, Kind
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import INCOMPLETE_ANSWERS, MISSING_LOGINS, WRONG_ANSWERS, WRONG_DNS_ANSWERS
+from meshkit.probes.series import Series
 
 Severity = Literal["critical", "warning"]
 TARGET_LAYERS = ("dns", NETWORK, "tls", "application")

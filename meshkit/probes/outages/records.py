@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields
 from typing import Any, Literal, TypeVar, get_args
 
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import format_one_line
+from meshkit.probes.series import Series
 
 Kind = Literal["down", "loss", "slow", "unmet"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

@@ -10,7 +10,7 @@ from meshkit.probes.evaluation import slo
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import NOTICEABLE_LOSS, Tolerance
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 MIN_FAILURES = 2
 DOWN_SHARE = 0.5

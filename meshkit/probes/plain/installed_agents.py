@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -10,8 +9,6 @@ from typing import Any
 from meshkit.base.config import file
 from meshkit.base.config.problem import Problem
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.files import formats
-from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.deletions import Deletion
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.cluster import Cluster
@@ -19,8 +16,9 @@ from meshkit.clusters.pods import get_unready_reason
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.probes.control import probe_agent, schedules
+from meshkit.probes.control import agent_program, agent_reader, probe_agent, schedules
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBE_SELECTOR, PROBES_OBJECTS, SCHEDULE_RELEASE
+from meshkit.probes.control.agent_reader import read_name
 from meshkit.probes.plain import agents
 from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.settings import INTERNAL, PUBLIC
@@ -59,36 +57,18 @@ def load_values(path: Path | str) -> Values:
     return dict(data)
 
 
-def read_name(session: AnySession, cluster: Cluster) -> str:
-    """Return the cluster's name in its agent's results, or an empty string. Refuse a federation's agent."""
-    found = session.kube[cluster.name].get(Ref("ConfigMap", PROBE_RELEASE, cluster.namespace))
-    if found is None:
-        return ""
-    if "sidecar.json" in (found.get("data") or {}):
-        text = f"the mesh probe in namespace {cluster.namespace} belongs to a federation"
-        raise UsageError(text, hint="choose another namespace with --namespace", scope=cluster.name)
-    try:
-        settings = json.loads(found["data"]["agent.json"])
-        formats.AGENT_CONFIG.check(settings.get("format"), f"ConfigMap {PROBE_RELEASE}", cluster.name)
-        return str(settings["source"])
-    except (KeyError, ValueError, TypeError, AttributeError) as error:
-        show = f"{kubectl(cluster.context, cluster.namespace)} get configmap {PROBE_RELEASE} -o yaml"
-        text = f"ConfigMap {PROBE_RELEASE} is not the configuration of a probe agent"
-        raise MeshkitError(text, f"choose another namespace, or inspect it: {show}", scope=cluster.name) from error
-
-
 def create_release(
     session: AnySession, cluster: Cluster, wanted: Sequence[ProbeSpec], given: Values | None, image: str
 ) -> ReleaseSpec:
     """Return the agent's release with the ``given`` values (default: the installed ones). Change nothing."""
     agents.require_permissions(session, cluster, PERMISSIONS, "admin")
-    schedules.read_config_map(session, cluster)  # don't replace a schedule of a newer format
+    agent_reader.read_schedule_map(session, cluster)  # don't replace a schedule of a newer format
     helm = session.helm(cluster.name)
     is_installed = bool(read_name(session, cluster))
     values = dict(helm.values(PROBE_RELEASE, cluster.namespace) if given is None and is_installed else given or {})
     own = (spec for spec in wanted if not spec.sources or cluster.name in spec.sources)
     net_raw = any(spec.kind == "path" and spec.every_s < CRON_JOB_FROM_S for spec in own)
-    agent = {**values.get("agent", {}), "enabled": True, "archive": probe_agent.get_archive_name(), "netRaw": net_raw}
+    agent = {**values.get("agent", {}), "enabled": True, "archive": agent_program.get_archive_name(), "netRaw": net_raw}
     values |= {"mesh": False, "datacenter": cluster.name, "agent": agent} | ({"imagePython": image} if image else {})
     return ReleaseSpec(PROBE_RELEASE, CHART, values)
 
@@ -124,7 +104,7 @@ def install(session: AnySession, cluster: Cluster, release: ReleaseSpec) -> Agen
 def create_schedule_values(cluster: Cluster, agent: ReleaseSpec) -> Values:
     """Return the values for the schedule's release, except for the probes."""
     shared = {key: agent.values[key] for key in POD_KEYS if key in agent.values}
-    return shared | {"mesh": False, "source": cluster.name, "archive": probe_agent.get_archive_name()}
+    return shared | {"mesh": False, "source": cluster.name, "archive": agent_program.get_archive_name()}
 
 
 def read_route(session: AnySession, cluster: Cluster) -> str:

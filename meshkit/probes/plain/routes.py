@@ -25,8 +25,9 @@ from meshkit.probes.plain.agents import Agent
 from meshkit.probes.plain.load_balancers import TASK, LoadBalancers
 from meshkit.probes.plain.settings import PODS, list_pairs
 from meshkit.probes.pod import responder
-from meshkit.probes.probe import Probe, ProbeTarget, Series
+from meshkit.probes.probe import Probe, ProbeTarget
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
+from meshkit.probes.series import Series
 from meshkit.probes.transport.names import parse_address
 
 CHECK = ProbeSpec("check", every_s=0.2)

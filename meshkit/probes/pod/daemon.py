@@ -33,7 +33,7 @@ from meshkit.probes.pod.peer_results import PeerResults
 from meshkit.probes.pod.periodic_tasks import PeriodicTask
 from meshkit.probes.pod.prober import Prober
 from meshkit.probes.pod.schedule import AddressSource, ProbeSchedule, ScheduleSource
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 from meshkit.probes.transport.secret_values import SecretReader
 
 RETRY_S = 60.0

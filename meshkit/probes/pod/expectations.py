@@ -15,8 +15,8 @@ from meshkit.probes.pod.metrics import get_labels
 from meshkit.probes.pod.misses import count_misses
 from meshkit.probes.pod.recent import OUTAGE
 from meshkit.probes.pod.sliding_window import SlidingWindow
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import PROBER_FAULTS, format_one_line
+from meshkit.probes.series import Series
 
 # Loss and latency need many probes. Other expectations can be met again soon after a repair.
 STATISTICS = frozenset({expect.LOSS, *expect.LATENCIES})

@@ -23,7 +23,8 @@ from meshkit.probes.pod import config, gateway_targets, job_versions, mesh_certi
 from meshkit.probes.pod.chunks import create_chunk, create_config_map, read_results
 from meshkit.probes.pod.config_maps import ConfigMapClient
 from meshkit.probes.pod.run import Collector
-from meshkit.probes.probe import Probe, Series, list_references, parse_probe
+from meshkit.probes.probe import Probe, list_references, parse_probe
+from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.secret_values import Readings, SecretReader
 

@@ -19,8 +19,8 @@ from meshkit.probes.pod.expectations import ExpectationState, SeriesExpectations
 from meshkit.probes.pod.metrics import SeriesMetrics
 from meshkit.probes.pod.recent import RecentSeries
 from meshkit.probes.pod.schedule import ProbeSchedule, create_schedule
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import CRON_INTERVALS_S
+from meshkit.probes.series import Series
 
 KEPT_JOBS = 12
 """The number of jobs whose outages an agent can record after its own downtime."""

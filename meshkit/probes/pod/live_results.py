@@ -13,7 +13,7 @@ from meshkit.probes.pod.job_results import Job
 from meshkit.probes.pod.metrics import Metrics
 from meshkit.probes.pod.recent import RecentSeries
 from meshkit.probes.pod.schedule import ProbeSchedule
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 
 class LiveResults:

@@ -14,8 +14,8 @@ from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.probes.evaluation.stats import Sketch, get_value
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.labels import add_labels
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
+from meshkit.probes.series import Series
 
 BOUNDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.02, 0.04, 0.06, 0.08, 0.1, 0.15, 0.2, 0.3, 0.5, 1.0, 2.5, 10.0)
 """Upper limits of the buckets in seconds."""

@@ -26,8 +26,9 @@ from meshkit.probes.mechanisms import dns
 from meshkit.probes.nodes.results import DNS, PEERS, compact
 from meshkit.probes.pod import responder
 from meshkit.probes.pod.node_protocol import CONTROL_PORT, create_json_server
-from meshkit.probes.probe import Probe, Series, parse_probe
+from meshkit.probes.probe import Probe, parse_probe
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.probes.transport.probe_resources import ProbeResources
 
 # The number of a schedule's latest probes that count, for shared targets and for each peer.

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from time import monotonic, time
 
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 
 class OpenWindow:

@@ -12,9 +12,8 @@ from dataclasses import dataclass, field
 from statistics import median
 from typing import Any
 
-from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
-from meshkit.probes.target_status import describe_delays
+from meshkit.probes.evaluation.summary import Summary, describe_delays
+from meshkit.probes.series import Series
 
 # Number of samples for the median latency (LATENCIES) and for the loss (RESULTS). By default, the samples cover 1
 # minute and 10 minutes.

@@ -23,9 +23,10 @@ from typing import Any, BinaryIO
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Probe, Series, parse_probe
+from meshkit.probes.probe import Probe, parse_probe
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.probes.transport.identity import MeshCertificate
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.secret_values import Readings, SecretValues

@@ -21,9 +21,10 @@ from meshkit.probes.evaluation import expect
 from meshkit.probes.outages.settings import OutageSettings
 from meshkit.probes.pod import gateway_targets
 from meshkit.probes.pod.config_maps import ConfigMapClient
-from meshkit.probes.probe import Probe, Series, group_expectations, group_labels, list_references, parse_probe
+from meshkit.probes.probe import Probe, group_expectations, group_labels, list_references, parse_probe
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.series import Series
 
 MIN_WINDOW_S = 0.5
 KEY = "probes.json"

@@ -9,7 +9,8 @@ from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, cr
 from meshkit.base.config import duration
 from meshkit.base.config.names import MAX_NAME_LENGTH
 from meshkit.base.config.problem import Problem, Where
-from meshkit.base.config.schema_base import Name, SchemaModel, create_validation_error, describe_unknown, problems
+from meshkit.base.config.schema_base import Name, SchemaModel, create_validation_error, problems
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.redaction.messages import shorten
 from meshkit.probes.evaluation import expect as expectations
 from meshkit.probes.evaluation.layers import LAYERS

@@ -14,7 +14,7 @@ from meshkit.base.compatibility.documents import rename_probe_keys
 from meshkit.base.config import file
 from meshkit.base.config.duration import format_duration
 from meshkit.base.config.problem import Problem, Where, create_usage_error
-from meshkit.base.config.schema_base import describe_unknown, format_value
+from meshkit.base.config.wording import describe_unknown, format_value
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from meshkit.base.config.duration import parse_option
-from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import host_port, is_address
 from meshkit.probes.probe import get_longest_s

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import host_port
 from meshkit.base.protocols import urls

@@ -12,7 +12,7 @@ from typing import Any, get_args, get_origin
 from pydantic import TypeAdapter, ValidationError
 
 from meshkit.base.config import document
-from meshkit.base.config.schema_base import describe_unknown
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml.loader import YamlError
 from meshkit.probes import mechanisms, target_json

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from meshkit.probes.evaluation.expect import REFUSED, Verdict
 from meshkit.probes.evaluation.layers import Link
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import OK, REASONS
+from meshkit.probes.series import Series
 from meshkit.report.formatting import (
     NOTHING,
     count,

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from meshkit.probes.evaluation.expect import HAS_RESULTS
 from meshkit.probes.evaluation.layers import order
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
+from meshkit.probes.series import Series
 from meshkit.report.formatting import format_time
 
 COLUMNS = (

@@ -9,9 +9,9 @@ from meshkit.probes.evaluation.layers import LAYERS, Link
 from meshkit.probes.evaluation.slo import Budget
 from meshkit.probes.evaluation.stats import Sketch
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import format_one_line
+from meshkit.probes.series import Series
 from meshkit.report.formatting import format_time
 from meshkit.report.probes import outages
 

@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from meshkit.probes.evaluation.expect import Verdict
 from meshkit.probes.evaluation.layers import LAYERS, sort_probes
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
 from meshkit.probes.reasons import (
     INCOMPLETE_ANSWERS,
@@ -18,6 +17,7 @@ from meshkit.probes.reasons import (
     WRONG_DNS_ANSWERS,
     format_one_line,
 )
+from meshkit.probes.series import Series
 from meshkit.report.formatting import count
 
 STATES: dict[TargetState, str] = {

@@ -19,7 +19,7 @@ from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.programs import specs
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_objects
+from meshkit.services.expose import proxy_names, proxy_objects
 from meshkit.services.expose.pod.names import PROXY
 
 EXCEEDED = "exceeded quota"
@@ -134,5 +134,5 @@ def _validate(kube: Kube, pod: Manifest) -> str:
 
 def _has_ending_pods(kube: Kube, place: Place) -> bool:
     """Return whether proxies of an earlier rollout still count toward the quota."""
-    pods = kube.list("Pod", place.namespace, selector=proxy_objects.SELECTOR)
+    pods = kube.list("Pod", place.namespace, selector=proxy_names.SELECTOR)
     return any(each["metadata"].get("deletionTimestamp") for each in pods)

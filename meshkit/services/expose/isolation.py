@@ -15,7 +15,7 @@ from functools import partial
 from meshkit.base.errors import NotFoundError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value, is_ready, kubectl
-from meshkit.base.model.exposure import EVERYONE, Exposure, Place
+from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
@@ -23,18 +23,23 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import runs
 from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.probe import Probe, Series
-from meshkit.services.expose import proxy_objects
+from meshkit.probes.probe import Probe
+from meshkit.probes.series import Series
+from meshkit.services.expose import proxy_names
+from meshkit.services.expose.isolation_outcomes import (
+    ALLOWED,
+    ANNOTATION,
+    ISOLATED,
+    NOT_TESTED,
+    OPEN,
+    UNKNOWN,
+    describe_opening,
+    get_outcome,
+    is_public,
+    read,
+)
 from meshkit.services.expose.pod.names import MESH_PORT, PROXY
 
-ANNOTATION = "meshkit.dev/isolation"
-ISOLATED = "isolated"
-OPEN = "open"
-UNKNOWN = "unknown"
-ALLOWED = "allowed"
-"""The outcome if the exposure's own options may admit the mesh probe, so that a connection would prove nothing."""
-
-NOT_TESTED = "not tested"
 CONNECTED = frozenset({"ok", "server_error"})
 """The results of probes whose connection has opened."""
 
@@ -62,41 +67,12 @@ def examine_new(context: Context, exposed: Sequence[Exposure]) -> None:
     examine(context, list(filter(is_new, exposed)))
 
 
-def read(context: Context, place: Place) -> dict[str, str]:
-    """Return the stored outcomes of a namespace by exposure. A damaged annotation counts as no test."""
-    policy = context.kube[place.datacenter].get(Ref("NetworkPolicy", PROXY, place.namespace))
-    text = (get_value(policy, "metadata.annotations") or {}).get(ANNOTATION, "{}")
-    try:
-        return {name: each for name, each in json.loads(text).items() if each in (ISOLATED, OPEN, UNKNOWN, ALLOWED)}
-    except (ValueError, AttributeError, RecursionError):
-        return {}
-
-
-def get_outcome(exposure: Exposure, place: Place, stored: Mapping[str, str]) -> str:
-    """Return the outcome for an exposure in a calling namespace, from the result of ``read``."""
-    if exposure.is_shared:  # one policy guards all ports, and the test uses that of the cluster's controller
-        outcome = next(iter(stored.values()), NOT_TESTED)
-        return ALLOWED if outcome == ISOLATED and exposure.allowed_ranges else outcome
-    return ALLOWED if _is_public(exposure, place) else stored.get(exposure.name, NOT_TESTED)
-
-
-def describe_opening(exposure: Exposure, place: str) -> str:
-    """Return what the outcome ``OPEN`` means."""
-    if exposure.is_shared:
-        return "pods of other namespaces can call each exported Service"
-    return f"pods outside {place} can call {exposure.hostname}"
-
-
-def _is_public(exposure: Exposure, place: Place) -> bool:
-    return EVERYONE in exposure.allowed and exposure.is_from_chart(place)
-
-
 def _examine_datacenter(context: Context, exposed: Sequence[Exposure], dc: Datacenter) -> None:
     imports = [
         (place, each)
         for each in exposed
         for place in each.callers
-        if place.datacenter == dc.name and not _is_public(each, place) and each.split()
+        if place.datacenter == dc.name and not is_public(each, place) and each.split()
     ]
     if not imports:
         return
@@ -166,7 +142,7 @@ def _test(
 
 
 def _find_proxy_address(context: Context, place: Place) -> str:
-    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_objects.SELECTOR)
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
     return next(iter(_list_addresses(pod for pod in pods if not pod["metadata"].get("deletionTimestamp"))), "")
 
 

@@ -12,7 +12,8 @@ from pydantic import BeforeValidator, Field, ValidationError
 
 from meshkit.base.config import file, schema_base
 from meshkit.base.config.problem import Problem
-from meshkit.base.config.schema_base import SchemaModel, convert_null, describe_unknown
+from meshkit.base.config.schema_base import SchemaModel, convert_null
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.services.expose.flows import Flow

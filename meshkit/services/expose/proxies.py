@@ -37,7 +37,8 @@ from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod import task_errors
 from meshkit.services.expose.pod.names import PROXY, RULES
 from meshkit.services.expose.proxy_config import find_places
-from meshkit.services.expose.proxy_objects import OWN_KINDS, SELECTOR
+from meshkit.services.expose.proxy_names import SELECTOR
+from meshkit.services.expose.proxy_objects import OWN_KINDS
 
 TASK = "exposures"
 

@@ -10,7 +10,7 @@ from typing import Any
 import meshkit
 from meshkit.base.config import proxy_settings
 from meshkit.base.kubernetes import get_value
-from meshkit.base.model.exposure import PROXY_LABELS, Place, ProxySettings
+from meshkit.base.model.exposure import Place, ProxySettings
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.programs import specs
@@ -32,16 +32,12 @@ from meshkit.services.expose.pod.names import (
     PROXY,
     SHARED_VARIABLE,
 )
+from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES, POD_LABELS, VERSION
 
-POD_LABELS = PROXY_LABELS
-SELECTOR = "meshkit.dev/proxy=true"
-CONTROL_CONTAINER = "control"
 GRACE_S = 120
 SETTINGS = "meshkit.dev/settings"
 """The Deployment's annotation with the user's settings. It reveals a removed setting, which leaves no other trace."""
 
-VERSION = "meshkit.dev/version"
-"""The Deployment's annotation with meshkit's version. The pods lack it, because each new version would restart them."""
 
 EVICTION_POLICY = "unhealthyPodEvictionPolicy"
 """Without this field of the budget, two unready proxies would block the drains of their nodes."""
@@ -68,10 +64,6 @@ OWN_KINDS = (
     "ServiceAccount",
 )
 
-GREETING_FILES = tuple(
-    f"meshkit/base/protocols/{name}.py" for name in ("blocking", "catalog", "mysql", "redis", "smtp", "ssh", "steps")
-)
-"""The files with which a test connection answers a server's greeting."""
 
 PROGRAM = Program(
     name="program",

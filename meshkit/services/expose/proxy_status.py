@@ -14,7 +14,7 @@ from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_objects
+from meshkit.services.expose import proxy_names
 from meshkit.services.expose.pod.health import NO_APPLICATION
 from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNKNOWN
 from meshkit.services.expose.pod.status import REQUIRED_KEYS, DestinationStatus, ProxyStatus
@@ -25,6 +25,8 @@ TIMEOUT_S = 10.0
 Statuses = Mapping[Place, Mapping[str, ProxyStatus]]
 """The status of each ready proxy, by namespace and pod."""
 
+NEEDS_JWT = "destination jwt_authn_access_denied{Jwt_is_missing"
+
 
 class SilentEnvoyError(UnreachableError):
     """A proxy's agent responds, but its Envoy doesn't."""
@@ -32,7 +34,7 @@ class SilentEnvoyError(UnreachableError):
 
 def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
     """Return the ready pods of a namespace's proxies. ``ending`` adds those that still finish open requests."""
-    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_objects.SELECTOR)
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
     return [
         pod["metadata"]["name"]
         for pod in pods

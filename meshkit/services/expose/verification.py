@@ -18,6 +18,7 @@ from meshkit.services.expose.pod.hosts import CAREFUL_S
 from meshkit.services.expose.pod.names import DENIED, READY, REFUSAL, UNKNOWN, UNREACHABLE
 from meshkit.services.expose.pod.view import Json
 from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.expose.proxy_status import NEEDS_JWT
 
 TASK = "request"
 TIMEOUT_S = 45.0
@@ -29,7 +30,6 @@ LATER_TIMEOUT_S = 5.0
 CALLED_MEMBERS = 5
 MAX_NOTES = 10
 SILENT = (UNREACHABLE, DENIED, UNKNOWN)
-NEEDS_JWT = "destination jwt_authn_access_denied{Jwt_is_missing"
 
 
 @dataclass(frozen=True)

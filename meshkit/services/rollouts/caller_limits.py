@@ -15,7 +15,7 @@ from meshkit.deploy import rendered_objects
 from meshkit.deploy.release import Expose
 from meshkit.deploy.target import Target
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_objects
+from meshkit.services.expose import proxy_names
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.rollouts import ingresses
 
@@ -46,7 +46,7 @@ def _require_no_policy(context: Context, service: str, item: tuple[str, Target])
             raise UsageError(
                 f"callers of Service {service} would bypass NetworkPolicy {each['metadata']['name']} through "
                 "the proxies",
-                f"let the policy admit pods with the label {proxy_objects.SELECTOR}, "
+                f"let the policy admit pods with the label {proxy_names.SELECTOR}, "
                 "and list the other namespaces that may call the Service: allowNamespaces: []",
                 scope=name,
             )

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement
-from meshkit.probes.probe import Series
 from meshkit.probes.reasons import REASONS
+from meshkit.probes.series import Series
 from meshkit.report.formatting import NOTHING, format_duration, format_share
 from meshkit.report.html.components import SHOWN, section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag

@@ -8,7 +8,7 @@ import pytest
 from meshkit import Fleet
 from meshkit.base.errors import UsageError
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import credentials, schedules, sources
+from meshkit.probes.control import agent_reader, credentials, schedules
 from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import CONSENT, SecretReference
@@ -69,7 +69,7 @@ def test_run_needs_valid_secret(tmp_path, target, text):
 def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
     context = mesh.context()
     health = {}
-    monkeypatch.setattr(sources, "read_page", lambda *_: health)
+    monkeypatch.setattr(agent_reader, "read_page", lambda *_: health)
     secret = {"apiVersion": "v1", "kind": "Secret", "data": {"token": "YQ=="}}
     metadata = {"name": "shop", "namespace": "consul"}
     repairs = {

@@ -6,10 +6,10 @@ import pytest
 
 from meshkit.probes.control import run_reports
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.probe_spec import LOCAL
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 
 def _outcome(source: str, reason: str) -> ProbeReport:

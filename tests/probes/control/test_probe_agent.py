@@ -15,7 +15,7 @@ from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.steps import proxies
 from meshkit.probes.control import agent_names, probe_agent
-from meshkit.probes.control.agent_program import AGENT
+from meshkit.probes.control.agent_program import AGENT, get_archive_name
 
 RESULTS = Ref("ConfigMap", "mesh-probe-results-3", "consul")
 
@@ -44,16 +44,16 @@ def test_program_name_contains_digest(mesh: FakeFederation) -> None:
 def test_probe_release_uses_program(mesh: FakeFederation) -> None:
     wanted = releases.create_probe_spec(mesh.context(), mesh.federation.primary)
 
-    assert wanted.values["agent"]["archive"] == probe_agent.get_archive_name()
+    assert wanted.values["agent"]["archive"] == get_archive_name()
 
 
 def test_deleted_program_is_created_again(mesh: FakeFederation) -> None:
     aks = mesh.clusters["aks"]
-    aks.remove(Ref("ConfigMap", probe_agent.get_archive_name(), "consul"))
+    aks.remove(Ref("ConfigMap", get_archive_name(), "consul"))
 
     proxies.act(mesh.context())
 
-    assert list_programs(aks) == [probe_agent.get_archive_name()]
+    assert list_programs(aks) == [get_archive_name()]
 
 
 def test_existing_results_are_not_overwritten(mesh: FakeFederation) -> None:
@@ -124,7 +124,7 @@ def test_programs_of_earlier_versions_are_deleted(mesh: FakeFederation) -> None:
 
     proxies.act(mesh.context())
 
-    assert list_programs(mesh.clusters["eks"]) == [probe_agent.get_archive_name()]
+    assert list_programs(mesh.clusters["eks"]) == [get_archive_name()]
 
 
 def test_program_of_cron_job_is_kept(mesh: FakeFederation) -> None:
@@ -137,7 +137,7 @@ def test_program_of_cron_job_is_kept(mesh: FakeFederation) -> None:
 
     proxies.act(mesh.context())
 
-    assert list_programs(eks) == ["mesh-probe-agent-000000000000", probe_agent.get_archive_name()]
+    assert list_programs(eks) == ["mesh-probe-agent-000000000000", get_archive_name()]
 
 
 def test_removal_deletes_all_results_and_programs(mesh: FakeFederation) -> None:

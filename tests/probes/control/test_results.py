@@ -15,9 +15,9 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.probes.control import results, schedules
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 
 def window(source: str, *, ago_s: float = 60.0, probe: str = "network", reason: str = "ok") -> dict[str, Any]:

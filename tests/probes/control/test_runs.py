@@ -23,8 +23,9 @@ from meshkit.probes.control import runs
 from meshkit.probes.control.runs import RunLength
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.probe_spec import LOCAL, SERVICE, ProbeSpec
+from meshkit.probes.series import Series
 from probes import responders
 
 END = json.dumps({"end": {"started": 1, "skipped": 0, "latest_s": 0}}).encode()

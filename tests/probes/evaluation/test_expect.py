@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from meshkit.probes.evaluation.expect import LATENCIES, evaluate, parse
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 DAY = 86400.0
 

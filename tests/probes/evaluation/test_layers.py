@@ -6,8 +6,8 @@ import pytest
 
 from meshkit.probes.evaluation.layers import LAYERS, Link, links
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 
 def layer(name: str, *, reasons: dict[str, int] | None = None, rtt_s: float | None = None) -> Summary:

@@ -11,8 +11,8 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.cli.probe.output import render
 from meshkit.probes.evaluation import expect, slo
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.series import Series
 
 SERIES = Series("aks", "db", "db", "tcp")
 

@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.tcp import TcpTarget
-from meshkit.probes.probe import MIN_S, Probe, Series, parse_probe
+from meshkit.probes.probe import MIN_S, Probe, parse_probe
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 SERIES = Series("aks", "eks", "web", "mesh")
 TIMES = st.floats(min_value=1e-6, max_value=100.0)

@@ -15,8 +15,9 @@ from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.pod.outages.ledger import Ledger
 from meshkit.probes.pod.outages.messages import Sender
 from meshkit.probes.pod.outages.storage import Ongoing
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.series import Series
 
 START = 1_790_000_000.0 - 800
 """21 Sep 2026, 14:00:00 UTC. The other times in tests are seconds after it."""

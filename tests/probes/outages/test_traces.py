@@ -5,7 +5,7 @@ import pytest
 from meshkit.api import trace_outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.diagnosis.trace.result import Diagnosis
-from meshkit.probes.control import schedules, sources
+from meshkit.probes.control import agent_reader, sources
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 from probes.outages.simulation import START, Fault, Simulation, target
 
@@ -15,7 +15,7 @@ HEALTHY = Diagnosis("route", "healthy", (), None, None, (), (), (), 1.0)
 @pytest.fixture(autouse=True)
 def _schedule(monkeypatch):
     stored = {SCHEDULE_NAMESPACE: {"data": {}}}
-    monkeypatch.setattr(schedules, "read_config_map", lambda _, cluster: stored.get(cluster.namespace))
+    monkeypatch.setattr(agent_reader, "read_schedule_map", lambda _, cluster: stored.get(cluster.namespace))
 
 
 @pytest.mark.parametrize(("address", "count"), [(("web.shop.svc", 80), 1), (("web.shop.svc", 81), 0), (("db", 80), 0)])
@@ -46,6 +46,6 @@ def test_unread_schedule_is_named_unless_forbidden(monkeypatch, error, count):
     def fail(*_):
         raise error("failed")
 
-    monkeypatch.setattr(schedules, "read_config_map", fail)
+    monkeypatch.setattr(agent_reader, "read_schedule_map", fail)
 
     assert len(trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count

@@ -8,8 +8,8 @@ from typing import Any
 from meshkit.base.pod import prometheus
 from meshkit.probes.pod.metrics import Metrics
 from meshkit.probes.pod.run import Collector
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from probes.pod.agents import Agent, probe, until
 from probes.pod.servers import FakeKubernetes
 

@@ -9,8 +9,8 @@ import pytest
 
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod.expectations import ExpectationState, SeriesExpectations
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 SERIES = Series("aks", "eks", "web", "http")
 BEGIN = 1000.0

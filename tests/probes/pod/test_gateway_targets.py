@@ -8,8 +8,8 @@ from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
 from meshkit.probes.nodes.planning import create_template
 from meshkit.probes.pod.gateway_targets import update_address
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.probes.series import Series
 from probes import responders
 from probes.pod.agents import Agent, probe, until
 

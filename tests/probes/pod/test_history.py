@@ -13,8 +13,8 @@ from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.pod import history
 from meshkit.probes.pod.config_maps import ConfigMapClient
 from meshkit.probes.pod.history import History, choose_windows
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from probes.pod.servers import FakeKubernetes
 from probes.pod.test_store import _settings
 

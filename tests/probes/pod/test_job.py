@@ -13,7 +13,7 @@ from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import config
 from meshkit.probes.pod.chunks import KEY, read_results
 from meshkit.probes.pod.job import append_results
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.pod.agents import Agent, probe

@@ -20,7 +20,8 @@ from meshkit.probes.pod.job_results import Job
 from meshkit.probes.pod.live_results import LiveResults
 from meshkit.probes.pod.recent import COLUMNS
 from meshkit.probes.pod.schedule import create_schedule
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
+from meshkit.probes.series import Series
 from probes import responders
 from probes.authority import Authority, server_context
 from probes.pod.agents import DEADLINE_S, Agent, probe, until

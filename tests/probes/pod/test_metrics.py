@@ -23,8 +23,8 @@ from meshkit.probes.evaluation.stats import Sketch
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import otlp
 from meshkit.probes.pod.metrics import BOUNDS, Histogram, Metrics
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 
 LINE = re.compile(r'([a-z_]+)(?:\{((?:[a-z_]+="(?:[^"\\\n]|\\["\\n])*",?)*)\})? (\S+)')
 

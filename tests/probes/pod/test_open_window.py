@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod.open_window import OpenWindow
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 SERIES = Series("aks", "eks", "web", "mesh")
 

@@ -15,7 +15,8 @@ import pytest
 
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.mechanisms.udp import UdpTarget
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
+from meshkit.probes.series import Series
 from probes.pod.agents import probe
 
 ARGV = [sys.executable, "-m", "meshkit.probes.pod", "run"]

@@ -7,8 +7,9 @@ import pytest
 
 from meshkit.base.errors import NotFoundError, UnreachableError
 from meshkit.probes.pod import config
-from meshkit.probes.probe import Probe, Series, create_target
+from meshkit.probes.probe import Probe, create_target
 from meshkit.probes.secret_references import CONSENT, SecretReference
+from meshkit.probes.series import Series
 from meshkit.probes.transport.secret_values import SecretReader
 from probes.pod.agents import until
 from probes.sites import reply, serve_site

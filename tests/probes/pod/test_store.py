@@ -17,8 +17,8 @@ from meshkit.probes.pod import config
 from meshkit.probes.pod.chunks import KEY, MAX_BYTES, read_results
 from meshkit.probes.pod.config_maps import ConfigMapClient
 from meshkit.probes.pod.store import SEGMENT, Store
-from meshkit.probes.probe import Series
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from probes.pod import tls
 from probes.pod.servers import NAMESPACE, TOKEN, FakeKubernetes
 

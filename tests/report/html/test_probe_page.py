@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 from meshkit.probes.evaluation.layers import LAYERS, MESH, NETWORK
 from meshkit.probes.evaluation.stats import Sketch
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.probe import Series
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.sample import Sample
+from meshkit.probes.series import Series
 from meshkit.report.html.distribution import distribution
 from meshkit.report.html.markup import text
 from meshkit.report.html.probes import as_html

@@ -22,7 +22,7 @@ from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import REFUSAL
 from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, ProxyStatus
 from meshkit.services.expose.pod.view import Json
-from meshkit.services.expose.verification import NEEDS_JWT
+from meshkit.services.expose.proxy_status import NEEDS_JWT
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"

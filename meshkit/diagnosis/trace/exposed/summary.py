@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.services.exports.reader import Reading
-from meshkit.services.expose import isolation
+from meshkit.services.expose import isolation_outcomes
 from meshkit.services.expose.proxy_status import can_serve
 
 BROKEN = "broken"
@@ -95,12 +95,12 @@ def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
     path = evidence.path
     if evidence.source.isolation is None or evidence.source.is_namespace_deleted or not path.exposure.split():
         return
-    outcome = isolation.get_outcome(path.exposure, path.caller, evidence.source.isolation)
-    if outcome in (isolation.ISOLATED, isolation.ALLOWED):
+    outcome = isolation_outcomes.get_outcome(path.exposure, path.caller, evidence.source.isolation)
+    if outcome in (isolation_outcomes.ISOLATED, isolation_outcomes.ALLOWED):
         return
-    opening = isolation.describe_opening(path.exposure, str(path.caller))
+    opening = isolation_outcomes.describe_opening(path.exposure, str(path.caller))
     command = "meshkit federate" if path.exposure.is_shared else f"meshkit expose verify {path.exposure.full_name}"
-    if outcome == isolation.OPEN:
+    if outcome == isolation_outcomes.OPEN:
         text = f"{opening} too"
         policies = f"{kubectl(evidence.source.context, path.caller.namespace)} get networkpolicies"
         fix = (

@@ -17,7 +17,7 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.contexts import find_context
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import discover, merge
+from meshkit.mesh.federation.desired import differences, discover
 from meshkit.mesh.federation.state import state_directory
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 
@@ -122,7 +122,7 @@ def select(name: str, passphrase: bytes | None) -> State:
 
 def show_changes(caller: Caller, title: str, before: FederationIdentity, after: Federation) -> None:
     """Show a title and the changes of the desired state. Show nothing if the desired state did not change."""
-    lines = [f"  {line}" for line in merge.describe(before.federation, after)]
+    lines = [f"  {line}" for line in differences.describe(before.federation, after)]
     if lines:
         caller.say("\n".join((title, *lines)))
 

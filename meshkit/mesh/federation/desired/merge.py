@@ -7,8 +7,8 @@ primary can't change, because it stores ACL tokens and config entries.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import fields, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from meshkit.base.config import helm_values
@@ -21,10 +21,6 @@ from meshkit.mesh.federation.charts.official import chart_versions, gateway_crds
 
 _FEDERATION_OPTIONS = ("primary", "chart", "chart_version", "chart_repo", "image_registry")
 """Options that apply to the whole federation."""
-
-LOCAL = frozenset({"context", "datacenters", "dns", "exports", "expose", "exposures", "proxies", "proxy_entries"})
-VALUES = {"values": "Helm values", "probe": "Helm values of the mesh probe"}
-"""Fields whose values are not shown, because they can contain secrets."""
 
 
 def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any] | None) -> Federation:
@@ -202,33 +198,3 @@ def _refuse_federation_changes(named: Federation, known: Federation, primary: st
             f"the primary is {known.primary.name} and can't be changed to {primary}",
             hint="keep the primary, or remove the federation and create a new one: meshkit destroy",
         )
-
-
-def describe(before: Federation, after: Federation) -> Iterator[str]:
-    """Yield a line for each difference between two desired states. Ignore kubeconfig contexts."""
-    yield from _compare(before, after, "")
-    old = {dc.name: dc for dc in before.datacenters}
-    new = {dc.name: dc for dc in after.datacenters}
-    yield from (f"{name}: left the federation" for name in old if name not in new)
-    for name, dc in new.items():
-        if name in old:
-            yield from _compare(old[name], dc, f"{name}: ")
-        else:
-            yield f"{name}: new datacenter"
-
-
-def _compare(before: Datacenter | Federation, after: Datacenter | Federation, scope: str) -> Iterator[str]:
-    for key in (field.name for field in fields(after) if field.name not in LOCAL):
-        old = getattr(before, key)
-        new = getattr(after, key)
-        if old != new:
-            what = VALUES.get(key) or f"{key.replace('_', ' ')}: {_format(new)} instead of {_format(old)}"
-            yield f"{scope}{what}{' changed' if key in VALUES else ''}"
-
-
-def _format(value: object) -> str:
-    if isinstance(value, tuple | list):
-        return ", ".join(map(str, value)) or "none"
-    if isinstance(value, Mapping):
-        return ", ".join(f"{key} ({_format(each)})" if each else str(key) for key, each in value.items()) or "none"
-    return "none" if value in ("", None) else str(value)

@@ -22,12 +22,13 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration, zone
 from meshkit.mesh.federation.dns.configuration import NAMESPACE, PLACEHOLDER, Configuration
 from meshkit.mesh.federation.dns.forwarding_state import find_change, is_enabled
-from meshkit.probes.control import regions, runs, sources
+from meshkit.probes.control import agent_reader, regions, runs
 from meshkit.probes.control.runs import ProbePlan, RunLength
 from meshkit.probes.evaluation.summary import merge_summaries
 from meshkit.probes.mechanisms.dns import SYSTEM, DnsTarget
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.reasons import OK, REASONS
+from meshkit.probes.series import Series
 
 TASK = "dns"
 LOOKUP_TIMEOUT_S = 3.0
@@ -39,7 +40,7 @@ def enable(context: Context, dc: Datacenter) -> str:
     Return commands for the user if the DNS server can't be configured through the Kubernetes API.
     """
     kube = context.kube[dc.name]
-    sources.find_agent_pod(context, dc)  # raises an error before anything changes
+    agent_reader.find_agent_pod(context, dc)  # raises an error before anything changes
     before = configuration.read(kube, dc)
     if before.user_object:
         _check_user_object(context, dc, before.user_object)

@@ -28,7 +28,7 @@ from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.keeper import program as keeper_program
 from meshkit.mesh.pki import inspect
 from meshkit.mesh.pki.material import GossipKey, PrivateKey, Token
-from meshkit.probes.control import probe_agent
+from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 PENDING = "not-created-yet"
@@ -152,7 +152,7 @@ def _render_datacenter(
         PROBE_RELEASE,
         ChartSource(PROBE_RELEASE, local=charts.get_probe_chart()),
         datacenter_values.probe_values(
-            federation, datacenter, probe_agent.get_archive_name(), keeper_program.get_archive_name()
+            federation, datacenter, agent_program.get_archive_name(), keeper_program.get_archive_name()
         ),
     )
     return RenderedDatacenter(

@@ -22,7 +22,7 @@ from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import charts
 from meshkit.mesh.keeper import program as keeper_program
-from meshkit.probes.control import probe_agent
+from meshkit.probes.control import agent_program
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 
 _ADDRESSES = (
@@ -47,7 +47,7 @@ def create_probe_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
     rendered = datacenter_values.probe_values(
         context.federation.with_chart_of(datacenter),
         datacenter,
-        probe_agent.get_archive_name(),
+        agent_program.get_archive_name(),
         keeper_program.get_archive_name(),
     )
     return ReleaseSpec(PROBE_RELEASE, charts.get_probe_chart(), rendered)

@@ -11,15 +11,8 @@ from typing import Annotated, Any, ClassVar, Literal
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError
 
 from meshkit.base.config.problem import Problem, Where
-from meshkit.base.config.schema_base import (
-    Name,
-    Port,
-    SchemaModel,
-    convert_null,
-    create_validation_error,
-    format_value,
-    problems,
-)
+from meshkit.base.config.schema_base import Name, Port, SchemaModel, convert_null, create_validation_error, problems
+from meshkit.base.config.wording import format_value
 from meshkit.base.model.exposure import ExposeRequest, Jwt
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, GATEWAY_PORT
 from meshkit.mesh.federation.mesh_yaml.gateway_fields import Address, Annotations, Internal, SourceRanges, check_range

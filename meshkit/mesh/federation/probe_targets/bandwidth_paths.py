@@ -20,7 +20,7 @@ from meshkit.probes.bandwidth.proxies import Container, Proxy
 from meshkit.probes.bandwidth.results import MESH
 from meshkit.probes.bandwidth.transfers import Path
 from meshkit.probes.control.agent_names import AGENT_CONTAINER
-from meshkit.probes.control.sources import find_agent_pod
+from meshkit.probes.control.agent_reader import find_agent_pod
 
 
 def find_path(context: Context, pair: Pair) -> Path:

@@ -23,7 +23,7 @@ from meshkit.mesh.federation.datacenter_values import schedule_values
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.probe_targets import targets
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
-from meshkit.probes.control import probe_agent, schedules
+from meshkit.probes.control import agent_program, agent_reader, probe_agent, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.pod.gateway_targets import is_for_gateway
@@ -59,11 +59,11 @@ def deploy_schedule(context: Context, schedule: ScheduleSpec) -> None:
     primary = context.federation.primary
 
     def install(dc: Datacenter) -> None:
-        given = schedule_values(context.federation, dc, probe_agent.get_archive_name())
+        given = schedule_values(context.federation, dc, agent_program.get_archive_name())
         nodes = node_schedules.create_values(wanted, dc.name, gateways, dc.probe)
         outages = schedules.create_outage_values(context, dc, schedule, resolved, selection)
         release = schedules.create_release(dc, wanted, resolved, {**given, **nodes, **outages})
-        schedules.read_config_map(context, dc)  # don't replace a schedule of a newer format
+        agent_reader.read_schedule_map(context, dc)  # don't replace a schedule of a newer format
         holding = (
             temporary_intentions.replace_pairs(context, resolved.pairs, Owner(SCHEDULE))
             if dc == primary
@@ -79,7 +79,7 @@ def deploy_schedule(context: Context, schedule: ScheduleSpec) -> None:
 
 def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None:
     """Make a datacenter's scheduled requests to its Consul servers trust these CA certificates."""
-    if schedules.read_config_map(context, dc) is None:
+    if agent_reader.read_schedule_map(context, dc) is None:
         return
     found = deepcopy(dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)))
     probes = [probe for part in (found, *found.get("jobs", ())) for probe in part.get("probes", ())]

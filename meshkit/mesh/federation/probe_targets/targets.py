@@ -23,8 +23,9 @@ from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.mechanisms.http import HttpTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.probe import Probe, ProbeTarget, Series
+from meshkit.probes.probe import Probe, ProbeTarget
 from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, SERVICE, ProbeSpec
+from meshkit.probes.series import Series
 
 CLUSTER_LAYERS = frozenset({RPC, MESH})
 """Layers whose probes start at the cluster's own servers or in a sidecar."""

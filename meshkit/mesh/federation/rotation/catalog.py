@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Federation
@@ -12,10 +12,9 @@ from meshkit.mesh.federation import node_loss, runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import ca, certificates, gossip_key, mesh_ca, tokens
 from meshkit.mesh.federation.rotation.replacement import limit_timeout, require_clusters
+from meshkit.mesh.federation.rotation.unfinished import find_unfinished
 from meshkit.mesh.federation.runner import STEPS
-from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.federation.steps import verify
-from meshkit.mesh.pki import inspect
 
 ROTATIONS: Mapping[str, Sequence[Step[Context]]] = {
     "certificates": certificates.STEPS,
@@ -35,20 +34,6 @@ def get_steps(federation: Federation, names: Sequence[str], *, is_key_lost: bool
     # The rotation of the CA also replaces the certificates, but only after all datacenters trust the new CA.
     needed = [name for name in names if name != "certificates" or "ca" not in names]
     return tuple(dict.fromkeys(step for name in needed for step in rotations[name]))
-
-
-def find_unfinished(state: State) -> tuple[str, ...]:
-    """Return the names of the rotations that have begun and not ended. Skip files that can't be read."""
-    names = []
-    with suppress(MeshkitError):
-        secrets = state.secrets()
-        begun = {*secrets.upcoming, *secrets.retired} if secrets else set()
-        rotations = {gossip_key.TASK: gossip_key.KEY, tokens.TASK: tokens.TOKENS}
-        names += [name for name, rotation in rotations.items() if rotation.names & begun]
-    with suppress(MeshkitError):
-        if len(inspect.inspect_all(state.ca_certificate() or "")) > 1:
-            names.append(ca.TASK)
-    return tuple(names)
 
 
 @contextmanager

@@ -15,7 +15,7 @@ from meshkit.base.redaction.messages import redact, shorten
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.outage import Outage
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 MAX_SLACK_TEXT = 3000
 """The limit for the text of a section block (https://api.slack.com/reference/block-kit/blocks#section)."""

@@ -15,8 +15,9 @@ from meshkit.probes.outages.tracker import SeriesTracker, confirm_layers
 from meshkit.probes.outages.windows import WindowTracker
 from meshkit.probes.pod.expectations import STATISTICS_PROBES, STATISTICS_S, ExpectationState
 from meshkit.probes.pod.job_results import Job
-from meshkit.probes.probe import Probe, Series
+from meshkit.probes.probe import Probe
 from meshkit.probes.reasons import REASONS, format_one_line
+from meshkit.probes.series import Series
 
 UNMET_S = 60.0
 """The time for which an expectation must be unmet. Until then, another kind of episode can still explain it."""

@@ -30,7 +30,7 @@ from meshkit.probes.pod.outages.messages import Message, Sender
 from meshkit.probes.pod.outages.receiver import Receiver, RejectedError
 from meshkit.probes.pod.outages.storage import OutageStorage
 from meshkit.probes.pod.schedule import ProbeSchedule
-from meshkit.probes.probe import Series
+from meshkit.probes.series import Series
 
 TICK_S = 1.0
 OFTEN_S = 10.0

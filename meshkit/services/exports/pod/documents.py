@@ -21,6 +21,10 @@ DAMAGE = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
 ADDITIONS = ("allowed_ranges", "keeps_failing_pods", "has_manual_endpoints")
 """The fields that 0.3.0 refuses in an entry. Documents have them under the key ``additions``, which it ignores."""
 
+IMPORT_FAILED = "ImportFailed"
+TOO_MANY_RANGES = "TooManyPortRanges"
+NO_ROOM = "NoRoom"
+
 
 @dataclass(frozen=True)
 class Port:

@@ -8,7 +8,15 @@ from dataclasses import dataclass, field, replace
 from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, SharedExposure, expose_controllers
 from meshkit.services.exports.pod import admission, listeners, merge
-from meshkit.services.exports.pod.documents import Entries, Listeners, Problem, State
+from meshkit.services.exports.pod.documents import (
+    IMPORT_FAILED,
+    NO_ROOM,
+    TOO_MANY_RANGES,
+    Entries,
+    Listeners,
+    Problem,
+    State,
+)
 from meshkit.services.exports.pod.entries import NOT_ALLOWED, RefusedError
 from meshkit.services.exports.pod.inventory import Inventory
 from meshkit.services.exports.pod.memo import Memo
@@ -18,9 +26,6 @@ from meshkit.services.expose.planning.sites import ControllerSettings
 from meshkit.services.expose.pod.names import EXPORT_SEPARATOR
 from meshkit.services.expose.pod.view import Import
 
-IMPORT_FAILED = "ImportFailed"
-TOO_MANY_RANGES = "TooManyPortRanges"
-NO_ROOM = "NoRoom"
 NO_ROOM_TEXT = "the shared proxies' configuration is too full for the last change in {}"
 
 

@@ -17,7 +17,7 @@ from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.kubernetes import ApiClient
 from meshkit.base.redaction.messages import shorten
 from meshkit.services.exports.pod import conditions, documents, plans
-from meshkit.services.exports.pod.documents import DAMAGE, PEERS, Entries, Entry, Problem
+from meshkit.services.exports.pod.documents import DAMAGE, IMPORT_FAILED, PEERS, Entries, Entry, Problem
 from meshkit.services.exports.pod.importer import Attempt, Importer
 from meshkit.services.exports.pod.inventory import Inventory, get_full_name
 from meshkit.services.exports.pod.memo import Memo
@@ -82,7 +82,7 @@ class Reconciler:
 
         importer = Importer(writer, found)
         self._attempts = importer.write_imports([plan.services[name] for name in state.imported], self._attempts)
-        waiting = {each.export: each.text for each in plan.state.problems if each.reason == plans.IMPORT_FAILED}
+        waiting = {each.export: each.text for each in plan.state.problems if each.reason == IMPORT_FAILED}
         importer.write_statuses(self._list_statuses(settings, found, plan, waiting | importer.failures, now))
         importer.delete_unused()
         self.failures = importer.failures
@@ -99,7 +99,7 @@ class Reconciler:
 
     def _list_problems(self, known: Sequence[Problem]) -> list[Problem]:
         """Return the first problems of each namespace, starting with the controllers', so that no team hides others."""
-        failed = (Problem(name, plans.IMPORT_FAILED, text, is_error=True) for name, text in self.failures.items())
+        failed = (Problem(name, IMPORT_FAILED, text, is_error=True) for name, text in self.failures.items())
         by_namespace: dict[str, list[Problem]] = {SHARED_NAMESPACE: []}
         for problem in sorted((*known, *failed), key=lambda each: (not each.is_error, each)):
             by_namespace.setdefault(problem.export.partition("/")[0], []).append(problem)

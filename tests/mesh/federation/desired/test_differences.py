@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from fakes.federation import described
-from meshkit.mesh.federation.desired import merge
+from meshkit.mesh.federation.desired import differences
 
 
 def test_describe_lists_each_difference_without_helm_values() -> None:
@@ -14,12 +14,12 @@ def test_describe_lists_each_difference_without_helm_values() -> None:
     aks = replace(aks, gateways=1, context="other", gateway_source_ranges=("203.0.113.0/24",))
     eks = replace(eks, values={"password": "canary"})
     after = replace(before, datacenters=(aks, eks, gke), chart_version="1.9.11")
-    assert list(merge.describe(before, after)) == [
+    assert list(differences.describe(before, after)) == [
         "chart version: 1.9.11 instead of none",
         "aks: gateway source ranges: 203.0.113.0/24 instead of none",
         "eks: gateways: 2 instead of 1",
         "eks: Helm values changed",
         "gke: new datacenter",
     ]
-    assert list(merge.describe(after, before))[-1] == "eks: Helm values changed"
-    assert "gke: left the federation" in merge.describe(after, before)
+    assert list(differences.describe(after, before))[-1] == "eks: Helm values changed"
+    assert "gke: left the federation" in differences.describe(after, before)

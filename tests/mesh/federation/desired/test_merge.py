@@ -9,7 +9,7 @@ import pytest
 
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.mesh.federation.desired import merge
+from meshkit.mesh.federation.desired import differences, merge
 
 AKS = Datacenter("aks", "aks", primary=True, servers=3, values={"server": {"logLevel": "debug"}})
 EKS = Datacenter("eks", "eks", gateways=2, gateway_port=8443)
@@ -218,4 +218,4 @@ def test_new_light_chart_keeps_upgraded_version() -> None:
 
 def test_changed_mapping_is_described_in_words(world) -> None:
     after = replace(world.federation, failover={"api": (), "web": ("eks", "aks")})
-    assert list(merge.describe(world.federation, after)) == ["failover: api, web (eks, aks) instead of none"]
+    assert list(differences.describe(world.federation, after)) == ["failover: api, web (eks, aks) instead of none"]

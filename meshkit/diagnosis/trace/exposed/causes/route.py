@@ -12,7 +12,7 @@ from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.planning.services import is_headless
 from meshkit.services.expose.pod.names import DRAINED, MESH_PORT, NOT_ADMITTED, PROXY
-from meshkit.services.expose.proxy_objects import POD_LABELS
+from meshkit.services.expose.proxy_names import POD_LABELS
 
 HEAL = "restore the objects of the Service's release: {heal}"
 NOT_EXPOSED = "caller_not_exposed"

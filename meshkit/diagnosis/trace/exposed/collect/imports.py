@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.result import PathService
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
 from meshkit.services.expose.pod.view import Import
-from meshkit.services.expose.proxy_objects import POD_LABELS
+from meshkit.services.expose.proxy_names import POD_LABELS
 
 
 def is_import(kube: Kube, service: PathService) -> bool:

@@ -28,12 +28,12 @@ from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports.pod.inventory import get_full_name
-from meshkit.services.expose import headless, isolation, member_records, proxy_config, proxy_status
+from meshkit.services.expose import headless, isolation_outcomes, member_records, proxy_config, proxy_status
 from meshkit.services.expose.namespaces import read_absence
 from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, REFUSAL
 from meshkit.services.expose.pod.status import ProxyStatus
 from meshkit.services.expose.pod.view import Json, View
-from meshkit.services.expose.proxy_objects import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
+from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
 
 READ_S = 10.0
 CONNECT_S = 20.0
@@ -150,7 +150,7 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
         is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
         config=proxy_config.read_config(context, side.place),
         services=_read_services(context, side.place),
-        isolation=isolation.read(context, side.place),
+        isolation=isolation_outcomes.read(context, side.place),
         pods=pods,
     )
 

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.plain.policies import Flow, Party
 from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
 from meshkit.services.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
-from meshkit.services.expose.proxy_objects import POD_LABELS
+from meshkit.services.expose.proxy_names import POD_LABELS
 
 
 def explain_import(subject: Subject) -> Conclusion | None:

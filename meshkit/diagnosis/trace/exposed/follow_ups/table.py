@@ -18,7 +18,7 @@ from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion, Origins, S
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.proxy_objects import SELECTOR
+from meshkit.services.expose.proxy_names import SELECTOR
 
 
 def _explain_exit(subject: Subject) -> Conclusion | None:

@@ -22,8 +22,9 @@ from meshkit.probes.mechanisms.dns import DnsTarget
 from meshkit.probes.mechanisms.path import PathTarget
 from meshkit.probes.mechanisms.tcp import TcpTarget
 from meshkit.probes.mechanisms.tls import TlsTarget
-from meshkit.probes.probe import Probe, ProbeTarget, Series
+from meshkit.probes.probe import Probe, ProbeTarget
 from meshkit.probes.reasons import OK
+from meshkit.probes.series import Series
 
 Address = tuple[str, int]
 CONNECTS = 40

@@ -15,7 +15,7 @@ from meshkit.base.config.helm_values import merge as merge_values
 from meshkit.base.errors import MeshkitError
 from meshkit.mesh.federation.charts.official import gateway_api
 from meshkit.mesh.federation.charts.official.gateway_crds import GROUP, KINDS
-from meshkit.mesh.federation.desired import defaults, merge
+from meshkit.mesh.federation.desired import defaults, differences, merge
 from meshkit.mesh.federation.preflight import chart_values
 
 OLD, NEW = "1.9.11", "2.0.3"
@@ -142,7 +142,7 @@ def test_file_without_values_keeps_choice(world: FakeFederation) -> None:
     prepare(world, OLD, STANDARD)
     from_file = world.federation
     resolve(world)
-    assert list(merge.describe(world.federation, merge.resolve(from_file, world.federation, None))) == []
+    assert list(differences.describe(world.federation, merge.resolve(from_file, world.federation, None))) == []
 
 
 @pytest.mark.parametrize("answer", ["ValidatingAdmissionPolicy 'standard-channel' denied request", "timeout"])

@@ -1,0 +1,13 @@
+"""Examine a federation in depth, with traces of all its paths."""
+
+from __future__ import annotations
+
+from meshkit.api.results import CheckReport
+from meshkit.diagnosis.health import doctor
+from meshkit.mesh.federation.context import Context
+
+
+def examine(context: Context) -> CheckReport:
+    """Run all checks, trace all paths and check every service."""
+    found = doctor.examine(context, follow_up=True)
+    return CheckReport(found.healthy, found.issues, deep=found)

@@ -1,0 +1,31 @@
+"""Describe invalid values and unknown names in error messages."""
+
+from __future__ import annotations
+
+import difflib
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from meshkit.base.redaction.messages import shorten
+
+MAX_VALUE_LENGTH = 60
+"""Maximum number of characters that an error quotes from an invalid value."""
+
+
+def format_value(value: Any) -> str:
+    """Format a value for an error message."""
+    if value is None:
+        return "nothing"
+    if isinstance(value, Mapping):
+        return "a mapping"
+    if isinstance(value, list):
+        return "a list"
+    text = json.dumps(value, ensure_ascii=not str(value).isprintable())
+    return text if len(text) <= MAX_VALUE_LENGTH else f"{shorten(text, MAX_VALUE_LENGTH)}..."
+
+
+def describe_unknown(name: str, known: Sequence[str], what: str = "key") -> str:
+    """Return a message for an unknown name, with the most similar known name or all known names."""
+    near = difflib.get_close_matches(name, known, n=1)
+    return f"unknown {what}, " + (f"did you mean {near[0]}?" if near else f"expected one of {', '.join(known)}")

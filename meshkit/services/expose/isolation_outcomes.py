@@ -1,0 +1,51 @@
+"""Read the stored outcomes of the test whether other namespaces can connect to imported ports."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+from meshkit.base.kubernetes import get_value
+from meshkit.base.model.exposure import EVERYONE, Exposure, Place
+from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation.context import Context
+from meshkit.services.expose.pod.names import PROXY
+
+ANNOTATION = "meshkit.dev/isolation"
+ISOLATED = "isolated"
+OPEN = "open"
+UNKNOWN = "unknown"
+ALLOWED = "allowed"
+"""The outcome if the exposure's own options may admit the mesh probe, so that a connection would prove nothing."""
+
+NOT_TESTED = "not tested"
+
+
+def read(context: Context, place: Place) -> dict[str, str]:
+    """Return the stored outcomes of a namespace by exposure. A damaged annotation counts as no test."""
+    policy = context.kube[place.datacenter].get(Ref("NetworkPolicy", PROXY, place.namespace))
+    text = (get_value(policy, "metadata.annotations") or {}).get(ANNOTATION, "{}")
+    try:
+        return {name: each for name, each in json.loads(text).items() if each in (ISOLATED, OPEN, UNKNOWN, ALLOWED)}
+    except (ValueError, AttributeError, RecursionError):
+        return {}
+
+
+def get_outcome(exposure: Exposure, place: Place, stored: Mapping[str, str]) -> str:
+    """Return the outcome for an exposure in a calling namespace, from the result of ``read``."""
+    if exposure.is_shared:  # one policy guards all ports, and the test uses that of the cluster's controller
+        outcome = next(iter(stored.values()), NOT_TESTED)
+        return ALLOWED if outcome == ISOLATED and exposure.allowed_ranges else outcome
+    return ALLOWED if is_public(exposure, place) else stored.get(exposure.name, NOT_TESTED)
+
+
+def describe_opening(exposure: Exposure, place: str) -> str:
+    """Return what the outcome ``OPEN`` means."""
+    if exposure.is_shared:
+        return "pods of other namespaces can call each exported Service"
+    return f"pods outside {place} can call {exposure.hostname}"
+
+
+def is_public(exposure: Exposure, place: Place) -> bool:
+    """Return whether the exposure admits all pods of a calling cluster."""
+    return EVERYONE in exposure.allowed and exposure.is_from_chart(place)
