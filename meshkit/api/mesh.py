@@ -315,17 +315,17 @@ class Mesh:
 
     def schedule_probes(self, file: File = "", *, by: Literal["", "node", "zone"] = "") -> Result:
         """Replace the schedule with a probes.yaml (default: all layers every 10 s). ``by`` adds every node."""
-        from meshkit.api import probe_runs
+        from meshkit.api import probe_schedules
 
         with self._attend() as caller:
-            return probe_runs.schedule(caller, self._choice, os.fspath(file), by=by)
+            return probe_schedules.schedule(caller, self._choice, os.fspath(file), by=by)
 
     def delete_probe_schedule(self) -> bool:
         """Delete the schedule, but keep its results. Return whether it existed."""
-        from meshkit.api import probe_runs
+        from meshkit.api import probe_schedules
 
         with self._connect() as (caller, context):
-            return probe_runs.delete_schedule(caller, context)
+            return probe_schedules.delete_schedule(caller, context)
 
     def send_test_notification(self) -> tuple[str, ...]:
         """Send a test message to the schedule's webhook, and return the datacenters that have sent one."""

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 
-from meshkit.api import probe_runs
+from meshkit.api import probe_runs, probe_schedules
 from meshkit.api.plain_clusters import ClusterChoice
 from meshkit.base.config.duration import parse_option
 from meshkit.base.errors import MeshkitError
@@ -66,7 +66,7 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     own = installed_agents.load_values(values) if values else None
     session = choice.connect_to_agents(caller).require_all()
     names = [each.name for each in session.clusters]
-    loaded = probe_runs.load_schedule(caller, file, names, by)
+    loaded = probe_schedules.load_schedule(caller, file, names, by)
     wanted = [settings.adapt_spec(spec, names) for spec in loaded.entries]
     loaded = replace(loaded, entries=wanted)
     node_schedules.require_permissions(session, wanted)
@@ -88,7 +88,7 @@ def plan_schedule(  # noqa: PLR0913 - the options of the command
     credentials.check_schedule(session, loaded, map(session.get_cluster, sources))
     deletions = schedules.list_deletions(session, [each for each in session.clusters if each.name not in sources])
     deletion_plans.show(caller.observe, deletions)
-    probe_runs.show_schedule(caller, loaded, names)
+    probe_schedules.show_schedule(caller, loaded, names)
     caller.say(f"{', '.join(names)}: a probe agent runs in namespace {session.clusters[0].namespace}")
     for kind in sorted(set(via.values())):
         caller.say(f"{', '.join(name for name in via if via[name] == kind)}: {ROUTE_TEXTS[kind]}")

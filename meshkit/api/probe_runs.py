@@ -1,4 +1,4 @@
-"""Run and schedule probes, and evaluate their results."""
+"""Run probes, and evaluate their results."""
 
 from __future__ import annotations
 
@@ -8,37 +8,28 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api.results import Result
-from meshkit.base.compatibility.command_line import create_notifier
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
-from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Federation
-from meshkit.clusters import deletion_plans
-from meshkit.mesh.federation import lock
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs, mesh_schedules, targets
+from meshkit.mesh.federation.probe_targets import intention_probes, mesh_runs, targets
 from meshkit.mesh.federation.probe_targets.mesh_discovery import MeshView, discover_mesh
 from meshkit.mesh.federation.state import state_directory
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.probes import risks
-from meshkit.probes.control import credentials, local_limits, nearby, runs, schedules, webhooks
+from meshkit.probes.control import local_limits, runs
 from meshkit.probes.evaluation import expect as expectations
 from meshkit.probes.evaluation import slo
 from meshkit.probes.evaluation.expect import REFUSED, Condition, Verdict
 from meshkit.probes.evaluation.layers import order
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.node_control import node_schedules
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec, ScheduleSpec
+from meshkit.probes.probe_spec import LAYER_PROBES, LOCAL, ProbeSpec
 from meshkit.probes.reasons import OK, REFUSALS
 from meshkit.probes.series import Series
-from meshkit.probes.specs import node_entries, probes
 from meshkit.probes.specs.request import Pace, ProbeRequest, create_spec
-from meshkit.report import formatting
-from meshkit.report.probes import schedule as report
 from meshkit.report.probes.budgets import format_availability
 
 TASK = "probe"
@@ -123,60 +114,6 @@ def watch(context: Context, spec: ProbeSpec, show: runs.OnWindows) -> None:
     """Probe until Ctrl-C, without progress events, which would disturb a live view."""
     quiet = replace(context, observe=ignore)
     mesh_runs.run_probes(quiet, targets.resolve_probes(quiet, (spec,)), runs.RunLength(), on_windows=show)
-
-
-def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "", dry_run: bool = False) -> Result:
-    """Show the schedule in a probes.yaml or the default one, ask for confirmation and install it."""
-    found, state = choice.find(caller)
-    names = tuple(dc.name for dc in found.datacenters)
-    loaded = load_schedule(caller, file, names, by)
-    wanted = loaded.entries
-
-    def ask() -> None:
-        show_schedule(caller, loaded, names)
-        if not dry_run:
-            caller.confirm(f"run these probes in {', '.join(names)}?")
-
-    with caller.connect(found, state) as context:
-        sources = [dc for dc in found.datacenters if loaded.has_source(dc.name)]
-        webhooks.check(context, loaded.webhook, sources)
-        credentials.check_schedule(context, loaded, sources)
-        deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
-        began = time.monotonic()
-        if not dry_run:
-            with lock.held(context) as locked:
-                mesh_schedules.deploy_schedule(locked, loaded)
-    changes = tuple(Change("replace", f"scheduled probe {spec.name}") for spec in wanted)
-    return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
-
-
-def load_schedule(caller: Caller, file: str, names: Sequence[str], by: str) -> ScheduleSpec:
-    """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
-    loaded = probes.load(file, names, create_notifier(caller.say)) if file else ScheduleSpec((probes.DEFAULT,))
-    return replace(loaded, entries=node_entries.apply_by(loaded.entries, by))
-
-
-def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> None:
-    """Show the entries of a schedule, and the load of each cluster's agent."""
-    wanted = spec.entries
-    caller.say(formatting.table(report.COLUMNS, report.get_rows(wanted)))
-    caller.say(report.describe_load(wanted, names))
-    caller.say(nearby.describe(spec.nearby))
-    caller.say(report.describe_webhook(spec.webhook))
-    for text in report.describe_secrets(wanted):
-        caller.say(text)
-    for text in risks.describe_expected(wanted):
-        caller.observe(Note(text))
-    if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:
-        caller.say(f"{', '.join(with_nodes)}: each node gets an agent, and a collector may list the cluster's nodes")
-
-
-def delete_schedule(caller: Caller, context: Context) -> bool:
-    """Ask for confirmation and delete the schedule. Return False if there is none."""
-    question = f"delete the schedule in {', '.join(dc.name for dc in context.clusters)}?"
-    deletion_plans.approve(context, schedules.list_deletions(context), partial(caller.confirm, question))
-    with lock.held(context) as locked:
-        return mesh_schedules.remove_schedule(locked)
 
 
 def check_intentions(context: Context, spec: ProbeSpec, view: MeshView) -> ProbeReport:

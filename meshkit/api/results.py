@@ -7,11 +7,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from meshkit.base.errors import CombinedError, MeshkitError
-from meshkit.base.model.changes import Change, DatacenterUpgrade, StepResult
+from meshkit.base.model.changes import READ_ONLY, Change, DatacenterUpgrade, StepResult
 from meshkit.base.model.federation import Federation
 from meshkit.base.model.federation_state import CheckResult, Problem
 from meshkit.base.model.renewal import Deadline
-from meshkit.report.plan import READ_ONLY
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.issues import DoctorReport, Issue

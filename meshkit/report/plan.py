@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.changes import READ_ONLY, Change, StepResult
 from meshkit.base.model.federation import Federation, host_port
 from meshkit.base.model.renewal import Deadline
 from meshkit.base.platforms.catalog import get_platform
@@ -15,7 +15,6 @@ from meshkit.report.deadline import deadline_as_json, describe_deadline
 from meshkit.report.formatting import NOTHING, Table
 
 SIGNS = {"create": "+", "update": "~", "replace": "~", "delete": "-", "await": "…", "verify": "?"}
-READ_ONLY = frozenset({"await", "verify"})
 
 Steps = Sequence[tuple[str, Sequence[Change]]]
 

@@ -25,6 +25,7 @@ from meshkit.probes.reasons import OK, PROBER_FAULTS
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import Series
 from meshkit.services.expose.pod import counters
+from meshkit.services.expose.pod.names import COUNTERS
 
 CHART = CHARTS / "mesh-probe"
 TESTS = Path(__file__).with_name("rules_test.yaml")
@@ -172,7 +173,7 @@ def _find_proxy_metrics() -> set[str]:
     """Return the names of all metrics of an exposure's proxy."""
     source = "".join(path.read_text() for path in Path(counters.__file__).parent.glob("*.py"))
     return {
-        *(f"{counters.PREFIX}{key}_total" for key in counters.COUNTERS),
+        *(f"{counters.PREFIX}{key}_total" for key in COUNTERS),
         *(f"{counters.PREFIX}{key}" for key in counters.GAUGES),
         *re.findall(r'"(meshkit_[a-z_]+)"', source),
     }

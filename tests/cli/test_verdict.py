@@ -15,8 +15,7 @@ from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
 from meshkit.mesh.checks.check import Check, Violation
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS
-from meshkit.services.expose.pod.counters import COUNTERS
-from meshkit.services.expose.pod.names import NO_PODS, PROXY, REFUSED
+from meshkit.services.expose.pod.names import COUNTERS, NO_PODS, PROXY, REFUSED
 from meshkit.ui import overview
 from meshkit.ui.watch import Intervals, Watcher
 from meshkit.ui.world import World

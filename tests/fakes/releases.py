@@ -17,8 +17,7 @@ from meshkit.clusters import clients
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod import peers
-from meshkit.services.expose.pod.counters import COUNTERS
-from meshkit.services.expose.pod.names import DRAINED, NO_PODS, READY, RULES
+from meshkit.services.expose.pod.names import COUNTERS, DRAINED, NO_PODS, READY, RULES
 
 TAGS = {
     "aks": {"env": "prod", "cloud": "aks"},

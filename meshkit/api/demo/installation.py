@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api import deprovisioning, digits, probe_runs, provisioning
+from meshkit.api import deprovisioning, digits, probe_schedules, provisioning
 from meshkit.api.demo import page_server
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Observer
@@ -76,7 +76,7 @@ def _run(caller: Caller, names: Sequence[str], port: int) -> list[str]:
     with caller.connect(*choice.find(caller)) as context:
         answers = [_request(context, pair) for pair in context.federation.pairs]
         if _needs_schedule(context):
-            probe_runs.schedule(_skip_questions(caller), choice, "")
+            probe_schedules.schedule(_skip_questions(caller), choice, "")
     return [*answers, *_serve_page(*_choose_datacenters(context, names), port)]
 
 

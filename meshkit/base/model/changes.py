@@ -7,6 +7,9 @@ from typing import Literal
 
 from meshkit.base.model.federation import Datacenter
 
+READ_ONLY = frozenset({"await", "verify"})
+"""The actions that change nothing."""
+
 
 @dataclass(frozen=True)
 class Change:

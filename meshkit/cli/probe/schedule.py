@@ -106,7 +106,7 @@ def schedule(
 
 
 def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptions) -> None:
-    from meshkit.api import plain_schedules, probe_runs
+    from meshkit.api import plain_schedules, probe_schedules
 
     by = options.by or ""
     if choice := clusters.find_plain():
@@ -120,7 +120,7 @@ def _install(options: ScheduleOptions, clusters: AnyClusters, agents: AgentOptio
         agents.require_defaults()
         refuse_in_federation(values=options.values)
         with terminal.attend(yes=agents.yes) as caller:
-            result = probe_runs.schedule(caller, clusters.choice, options.file, by=by, dry_run=options.dry_run)
+            result = probe_schedules.schedule(caller, clusters.choice, options.file, by=by, dry_run=options.dry_run)
         number = len(result.changes)
         names = result.datacenters
     what = f"{'1 entry' if number == 1 else f'{number} entries'} in {', '.join(names)}"

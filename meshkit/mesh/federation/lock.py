@@ -14,7 +14,7 @@ from meshkit.clusters.wrappers.composition import guard_consul
 from meshkit.mesh.federation import manifests, shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_directory import create_conflict_error
-from meshkit.probes.control import schedules
+from meshkit.probes.control import command_records
 
 RECORD_S = 120.0
 
@@ -68,7 +68,7 @@ class FederationLease(Lease):
             now = self._session.clock.monotonic()
             if self._command and now - self._recorded_at >= RECORD_S:
                 self._recorded_at = now
-                schedules.record_command(self._session, self._command)
+                command_records.record_command(self._session, self._command)
 
     def _record_holder(self) -> None:
         super()._record_holder()

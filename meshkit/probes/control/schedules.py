@@ -17,7 +17,7 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.model.deletions import Deletion
-from meshkit.clusters import command_events, deletion_plans
+from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
@@ -27,6 +27,7 @@ from meshkit.probes import target_json
 from meshkit.probes.control import agent_reader, nearby, probe_agent
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
+from meshkit.probes.control.command_records import record_command
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import MESH
@@ -138,11 +139,6 @@ def revoke_rights(session: AnySession, cluster: Cluster, keep: Iterable[str] = (
     with suppress(KeyError, TypeError, ValueError):  # missing, older or damaged
         namespaces = set(json.loads(found["data"]["probes.json"])["outages"]["nearby"])
     nearby.revoke(session, cluster, sorted(namespaces.difference(keep)))
-
-
-def record_command(session: AnySession, command: str, clusters: Iterable[Cluster] | None = None) -> None:
-    """Let the outages of these clusters (default: all) list a command, if probes are scheduled."""
-    command_events.record(session, command, SCHEDULE_RELEASE, clusters)
 
 
 def create_outage_values(

@@ -83,13 +83,6 @@ def refresh_all(context: Context) -> list[Exposure]:
     return found
 
 
-def read_problems(context: Context, exposure: Exposure) -> dict[str, str] | None:
-    """Return why each current member isn't ready, or None if the Service is missing or no longer headless."""
-    place = exposure.servers[0]
-    service = members.read(context.kube[place.datacenter], place.namespace, exposure.service)
-    return service.read_problems(exposure.hostnames) if service else None
-
-
 def describe_changes(old: Exposure | None, new: Exposure) -> Iterator[str]:
     """Yield a line for the added and for the removed members."""
     before = old.hostnames if old else ()

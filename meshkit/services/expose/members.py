@@ -12,6 +12,7 @@ from meshkit.base.kubernetes import get_name, get_value, is_ready
 from meshkit.base.model.exposure import ExposedPort, Exposure
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.pods import find_unready_containers
+from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.planning import services
 from meshkit.services.expose.planning.services import is_headless
 
@@ -112,6 +113,13 @@ class HeadlessService:
         """Return the number of a port in the pods, or 0 if no pod has the port's name."""
         templates = [each["spec"]["template"] for each in self.stateful_sets]
         return services.find_target(port, (*templates, *self.pods))
+
+
+def read_problems(context: Context, exposure: Exposure) -> dict[str, str] | None:
+    """Return why each current member isn't ready, or None if the Service is missing or no longer headless."""
+    place = exposure.servers[0]
+    service = read(context.kube[place.datacenter], place.namespace, exposure.service)
+    return service.read_problems(exposure.hostnames) if service else None
 
 
 def _describe_pod(pod: Manifest) -> str:

@@ -15,7 +15,7 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import Counts, Flow, merge_flows
-from meshkit.services.expose.pod.counters import COUNTERS
+from meshkit.services.expose.pod.names import COUNTERS
 from meshkit.services.expose.pod.status import AvoidedPod, Outcomes
 from meshkit.services.expose.pod.view import Json
 

@@ -15,8 +15,7 @@ from meshkit.base.model.exposure import Exposure, Place
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_names
-from meshkit.services.expose.pod.health import NO_APPLICATION
-from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNKNOWN
+from meshkit.services.expose.pod.names import AGENT_PORT, NO_APPLICATION, READY, UNKNOWN
 from meshkit.services.expose.pod.status import REQUIRED_KEYS, DestinationStatus, ProxyStatus
 from meshkit.services.expose.pod.view import Json
 

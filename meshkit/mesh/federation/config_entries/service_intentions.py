@@ -17,7 +17,7 @@ from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import stores
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import schedules
+from meshkit.probes.control import command_records
 
 TASK = "intentions"
 SERVICE = re.compile(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,62}[a-zA-Z0-9])?")
@@ -57,7 +57,7 @@ def write(context: Context, wanted: Intention) -> bool:
     editor = get_chart(context.federation).config_entries.describe_editing(context.federation, wanted.destination)
     changed = compare_and_set.rewrite(entries, lambda _, entry: _add(entry, wanted, editor), [wanted.destination])
     if changed:
-        schedules.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
+        command_records.record_command(context, f"{wanted.action} {wanted.source} {wanted.destination}")
         _note_unknown(context, consul, wanted)
 
     def wait(dc: Datacenter) -> None:
@@ -78,7 +78,7 @@ def remove(context: Context, source: str, destination: str) -> bool:
     entries = stores.create_store(context)
     existed = compare_and_set.rewrite(entries, lambda _, entry: _remove(entry, source), [destination])
     if existed:
-        schedules.record_command(context, f"intentions delete {source} {destination}")
+        command_records.record_command(context, f"intentions delete {source} {destination}")
     return existed
 
 

@@ -13,7 +13,7 @@ from meshkit.base.pod import prometheus
 from meshkit.base.pod.prometheus import Buckets, Labels, MetricFamily
 from meshkit.services.expose.pod import envoy
 from meshkit.services.expose.pod.endings import Endings
-from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.pod.names import COUNTERS, READY
 from meshkit.services.expose.pod.status import ProxyStatus
 from meshkit.services.expose.pod.view import Export, Import, Json, View
 
@@ -24,13 +24,6 @@ PATTERN = (
 GRPC_ERRORS = (2, 4, 12, 13, 14, 15)
 """UNKNOWN, DEADLINE_EXCEEDED, UNIMPLEMENTED, INTERNAL, UNAVAILABLE and DATA_LOSS, which correspond to HTTP 5xx."""
 
-COUNTERS = {
-    "requests": "Requests that got a response or failed. For TCP, connections.",
-    "errors": "Requests that failed in the network or in the server.",
-    "resets": "TCP connections that were reset or cut, which the other end saw as a normal end.",
-    "sent_bytes": "Bytes sent to the serving cluster, before encryption.",
-    "received_bytes": "Bytes received from the serving cluster, after decryption.",
-}
 GAUGES = {
     "ready": "1 if the serving cluster is reachable, has ready pods and is not drained.",
     "rtt_seconds": "Shortest recent round trip to the serving cluster's proxy.",

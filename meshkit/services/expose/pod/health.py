@@ -14,6 +14,7 @@ from meshkit.services.expose.pod.names import (
     DENIED,
     DRAINED,
     MEMORY,
+    NO_APPLICATION,
     NO_HOST,
     NO_KEYS,
     NO_PODS,
@@ -37,7 +38,6 @@ REASONS = {
 """The cause for each state of a serving datacenter."""
 
 NO_ENVOY = "proxies_envoy_silent"
-NO_APPLICATION = "application unreachable"
 GAUGES = {
     "meshkit_exposure_up": "1 if callers in the namespace can use the exposed port.",
     "meshkit_exposure_problem": "1 while callers can't use the port. The reason is a code for meshkit explain.",

@@ -105,3 +105,15 @@ REFUSED = "Connection refused"
 
 NOT_ADMITTED = "a proxy doesn't accept connections from its namespace: "
 """The start of the failure of a name whose proxies can't reach each other. The connection's error follows."""
+
+NO_APPLICATION = "application unreachable"
+"""The state of a destination whose pods are ready, but fail the test connections."""
+
+COUNTERS = {
+    "requests": "Requests that got a response or failed. For TCP, connections.",
+    "errors": "Requests that failed in the network or in the server.",
+    "resets": "TCP connections that were reset or cut, which the other end saw as a normal end.",
+    "sent_bytes": "Bytes sent to the serving cluster, before encryption.",
+    "received_bytes": "Bytes received from the serving cluster, after decryption.",
+}
+"""The counters of each flow, with their help texts."""

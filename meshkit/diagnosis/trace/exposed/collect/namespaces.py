@@ -28,7 +28,7 @@ from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports.pod.inventory import get_full_name
-from meshkit.services.expose import headless, isolation_outcomes, member_records, proxy_config, proxy_status
+from meshkit.services.expose import isolation_outcomes, member_records, members, proxy_config, proxy_status
 from meshkit.services.expose.namespaces import read_absence
 from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, REFUSAL
 from meshkit.services.expose.pod.status import ProxyStatus
@@ -122,7 +122,7 @@ def _has_started(side: Proxies, pod: Pod) -> bool:
 
 
 def _read_members(context: Context, served: Iterable[Exposure]) -> dict[str, dict[str, str]]:
-    found = {each.name: headless.read_problems(context, each) for each in served}
+    found = {each.name: members.read_problems(context, each) for each in served}
     return {name: problems for name, problems in found.items() if problems is not None}
 
 

@@ -1,0 +1,80 @@
+"""Load and show a schedule of probes, and install or delete it in a federation."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from meshkit.api.results import Result
+from meshkit.base.compatibility.command_line import create_notifier
+from meshkit.base.events import Note
+from meshkit.base.model.changes import Change, StepResult
+from meshkit.clusters import deletion_plans
+from meshkit.mesh.federation import lock
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.probe_targets import mesh_schedules
+from meshkit.probes import risks
+from meshkit.probes.control import credentials, nearby, schedules, webhooks
+from meshkit.probes.node_control import node_schedules
+from meshkit.probes.probe_spec import ScheduleSpec
+from meshkit.probes.specs import node_entries, probes
+from meshkit.report import formatting
+from meshkit.report.probes import schedule as report
+
+
+def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "", dry_run: bool = False) -> Result:
+    """Show the schedule in a probes.yaml or the default one, ask for confirmation and install it."""
+    found, state = choice.find(caller)
+    names = tuple(dc.name for dc in found.datacenters)
+    loaded = load_schedule(caller, file, names, by)
+    wanted = loaded.entries
+
+    def ask() -> None:
+        show_schedule(caller, loaded, names)
+        if not dry_run:
+            caller.confirm(f"run these probes in {', '.join(names)}?")
+
+    with caller.connect(found, state) as context:
+        sources = [dc for dc in found.datacenters if loaded.has_source(dc.name)]
+        webhooks.check(context, loaded.webhook, sources)
+        credentials.check_schedule(context, loaded, sources)
+        deletion_plans.approve(context, mesh_schedules.list_unused(context, wanted), ask)
+        began = time.monotonic()
+        if not dry_run:
+            with lock.held(context) as locked:
+                mesh_schedules.deploy_schedule(locked, loaded)
+    changes = tuple(Change("replace", f"scheduled probe {spec.name}") for spec in wanted)
+    return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
+
+
+def load_schedule(caller: Caller, file: str, names: Sequence[str], by: str) -> ScheduleSpec:
+    """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
+    loaded = probes.load(file, names, create_notifier(caller.say)) if file else ScheduleSpec((probes.DEFAULT,))
+    return replace(loaded, entries=node_entries.apply_by(loaded.entries, by))
+
+
+def show_schedule(caller: Caller, spec: ScheduleSpec, names: Sequence[str]) -> None:
+    """Show the entries of a schedule, and the load of each cluster's agent."""
+    wanted = spec.entries
+    caller.say(formatting.table(report.COLUMNS, report.get_rows(wanted)))
+    caller.say(report.describe_load(wanted, names))
+    caller.say(nearby.describe(spec.nearby))
+    caller.say(report.describe_webhook(spec.webhook))
+    for text in report.describe_secrets(wanted):
+        caller.say(text)
+    for text in risks.describe_expected(wanted):
+        caller.observe(Note(text))
+    if with_nodes := [name for name in names if node_schedules.list_entries(wanted, name)]:
+        caller.say(f"{', '.join(with_nodes)}: each node gets an agent, and a collector may list the cluster's nodes")
+
+
+def delete_schedule(caller: Caller, context: Context) -> bool:
+    """Ask for confirmation and delete the schedule. Return False if there is none."""
+    question = f"delete the schedule in {', '.join(dc.name for dc in context.clusters)}?"
+    deletion_plans.approve(context, schedules.list_deletions(context), partial(caller.confirm, question))
+    with lock.held(context) as locked:
+        return mesh_schedules.remove_schedule(locked)
