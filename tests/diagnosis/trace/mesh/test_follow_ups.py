@@ -31,15 +31,26 @@ def test_tables_name_only_existing_causes():
     assert exposed.STEPS.keys() <= {cause.code for cause in EXPOSURE_CAUSES}
 
 
-@pytest.mark.parametrize("cause", [each for each in MESH_CAUSES if each.code in STEPS], ids=lambda each: each.code)
-def test_steps_accept_complete_and_missing_evidence(context, cause):
+def describe_steps(context, evidence, cause):
+    """Return a line for each conclusion of a cause's steps, including those after the first fix."""
+    subject = Subject(context, evidence, Finding(cause.code, cause.hop, "aks", "", "", "", "error"))
+    conclusions = [step(subject) for step in STEPS[cause.code]]
+    return [f"  {each.text or '-'} | {each.fix or '-'}" for each in conclusions if each]
+
+
+def test_steps_reach_recorded_conclusions_with_complete_and_missing_evidence(context, golden):
     complete = with_pod(create_restarted())
     missing = seen.with_destination(complete, consul=None, pod=None, sidecar=None, gateway=None, gateway_pods=())
-    finding = Finding(cause.code, cause.hop, "aks", "", "", "", "error")
-    for evidence in (complete, missing):
-        for step in STEPS[cause.code]:
-            found = step(Subject(context, evidence, finding)) or Conclusion("")
-            assert "None" not in found.text + found.fix
+    lines = []
+    for cause in sorted((each for each in MESH_CAUSES if each.code in STEPS), key=lambda each: each.code):
+        for name, evidence in (("complete", complete), ("missing", missing)):
+            if conclusions := describe_steps(context, evidence, cause):
+                lines += [f"{cause.code}, with {name} evidence", *conclusions]
+    text = "\n".join([*lines, ""])
+
+    assert "no intention allows requests from frontend to backend" in text
+    assert "None" not in text
+    golden("trace-follow-ups.txt", text)
 
 
 def test_steps_end_with_first_fix_or_error():
