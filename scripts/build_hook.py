@@ -27,7 +27,7 @@ class LibrariesHook(BuildHookInterface[BuilderConfig]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         """Write the copy. Only an editable installation changes the checkout."""
         libraries = [find_library(each) for each in self.metadata.build.requires if "==" in each]
-        content = archive.write(module for library in libraries for module in read_modules(library))
+        content = archive.write(dict(module for library in libraries for module in read_modules(library)))
         for library in libraries:
             build_data["extra_metadata"][str(find_license(library))] = f"licenses/{library.name}/LICENSE"
         self._folder = tempfile.TemporaryDirectory()
@@ -57,11 +57,11 @@ def find_library(requirement: str) -> metadata.Distribution:
     return library
 
 
-def read_modules(library: metadata.Distribution) -> Iterator[archive.File]:
-    """Yield a library's modules with their comments and docstrings, because dnspython's errors show docstrings."""
+def read_modules(library: metadata.Distribution) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the content of each module of a library."""
     for path in library.files or ():
         if path.suffix == ".py":
-            yield archive.File(path.as_posix(), path.read_binary()).compress()
+            yield path.as_posix(), path.read_binary()
 
 
 def find_license(library: metadata.Distribution) -> Path:

@@ -22,6 +22,15 @@ COMMITS = (
 REPOSITORY = Path(__file__).parents[1]
 LIBRARIES = REPOSITORY / "meshkit/clusters/programs/libraries.zip"
 MAIN = "from meshkit.cli.app import main; main()"
+REPACK_LIBRARIES = """
+import zipfile, zlib
+from meshkit.pods import archive, libraries
+with zipfile.ZipFile(libraries.PATH) as packed:
+    contents = {name: packed.read(name) for name in packed.namelist()}
+files = [archive.File(name, data, zlib.compress(data, wbits=-zlib.MAX_WBITS)) for name, data in contents.items()]
+libraries.PATH.write_bytes(archive.write(files))
+"""
+"""0.3.0 accepts only the headers that its own zip writer creates."""
 
 
 @dataclass(frozen=True)
@@ -66,4 +75,6 @@ def extract(commit: str, folder: Path) -> Release:
     release = Release(commit, folder)
     imported = release.python("import meshkit; print(meshkit.__file__)")
     assert Path(imported.strip()).is_relative_to(folder.resolve()), f"Python imports meshkit from {imported}"
+    if (folder / "meshkit/pods/deflate.py").exists():
+        release.python(REPACK_LIBRARIES)
     return release

@@ -19,7 +19,7 @@ from lab_clusters import LONGEST_S, PAIR
 
 import image_files
 from meshkit import __version__
-from meshkit.clusters.programs import libraries
+from meshkit.clusters.programs import archive, libraries
 
 pytestmark = pytest.mark.slow
 
@@ -114,7 +114,8 @@ def test_wheel_has_every_file(installation: Installation, source: str, place: st
 def test_wheel_has_libraries_for_pods_with_licenses(installation: Installation) -> None:
     licenses = installation.package.parent.glob("meshkit-*.dist-info/extra_metadata/licenses/*/LICENSE")
 
-    assert (installation.package / "pods/libraries.zip").read_bytes() == libraries.PATH.read_bytes()
+    packed = (installation.package / "clusters/programs/libraries.zip").read_bytes()
+    assert archive.read(packed) == libraries.read_files()
     assert {path.parent.name for path in licenses} >= {"dnspython", "h2", "hpack", "hyperframe"}
 
 

@@ -15,6 +15,7 @@ import conda_programs
 import pytest
 
 from meshkit.base.errors import MeshkitError
+from meshkit.clusters.programs import archive
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
 from meshkit.diagnosis.trace.plain.collect import agent
@@ -85,5 +86,6 @@ def test_other_python_packs_same_programs_and_runs_agent(python: Path, sources: 
     digests = run(python, "-IS", "-c", PACK, tmp_path / "site", declared, cwd=tmp_path)
 
     assert digests.split() == [program.digest for program in PROGRAMS]
-    assert [each.name for each in PROGRAMS if (tmp_path / f"{each.name}.zip").read_bytes() != each.archive] == []
+    for program in PROGRAMS:
+        assert archive.read((tmp_path / f"{program.name}.zip").read_bytes()) == archive.read(program.archive)
     assert "usage: agent serve" in run(python, "-IS", "agent.zip", "serve", "--help", cwd=tmp_path)

@@ -13,7 +13,7 @@ from meshkit.mesh.federation import runner
 from meshkit.services.exports import definitions, removal
 from meshkit.services.exports.preflight import GKE_IMPORTS
 from meshkit.services.expose import isolation_outcomes
-from meshkit.services.expose.pod.names import NO_PODS, PROXY, RULES
+from meshkit.services.expose.pod.names import NO_PODS, RULES
 
 
 @pytest.fixture
@@ -58,11 +58,6 @@ def test_later_commands_leave_imports_alone(on, run, tmp_path):
     on.settle()
     assert (on.apis["aks"].writes, list(on.read_ports("aks"))) == ([], ["backend_shop.80"])
     assert "need for themselves" in run(f"expose eks/shop/backend --to aks/{SHARED_NAMESPACE}", 2).err
-
-
-def test_program_of_proxies_leaves_room_in_the_annotation_of_kubectl_apply(on):
-    found = on.clusters["aks"].find(Ref("ConfigMap", f"{PROXY}-program", SHARED_NAMESPACE))
-    assert len(found["binaryData"]["program.zip"]) < 0.75 * 256 * 1024
 
 
 def test_turning_off_needs_confirmation_and_keeps_exports(on, run):

@@ -18,8 +18,8 @@ HTTP2 = ("h2/*", "hpack/*", "hyperframe/*")
 """The patterns for h2 and the libraries that it imports."""
 
 
-def read_files() -> list[archive.File]:
-    """Return the compressed modules of all libraries. Raise MeshkitError if the copy is missing or damaged."""
+def read_files() -> dict[str, bytes]:
+    """Return the modules of all libraries by name. Raise MeshkitError if the copy is missing or damaged."""
     try:
         return archive.read(PATH.read_bytes())
     except OSError as error:

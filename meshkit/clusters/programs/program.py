@@ -1,7 +1,7 @@
 """Pack a program into a zip archive that Python 3.11 or later can run, so that it needs no image of its own.
 
-The archive is the same on every machine. meshkit's modules lose their comments, docstrings and blank lines, so that
-editing these restarts no pod. scripts/source-line finds the source of a line number from a pod's log.
+One version of meshkit packs the same files on every machine, but zlib may compress them differently. So names and pod
+templates contain the digest of the files, and a stored archive with the same files stays.
 """
 
 from __future__ import annotations
@@ -15,14 +15,11 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cached_property
 from pathlib import Path, PurePosixPath
+from zipfile import BadZipFile
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.base.kube import Execution, Kube, Manifest
-from meshkit.clusters.programs import archive, libraries, source
-from meshkit.clusters.programs.archive import File
-
-MAX_BYTES = 1 << 20
-"""Maximum size of a ConfigMap in bytes (MaxSecretSize in validation.go of Kubernetes' core API)."""
+from meshkit.clusters.programs import archive, libraries
 
 PACKAGE = Path(__file__).parents[2]
 
@@ -37,6 +34,13 @@ from {module} import main
 raise SystemExit(main())
 """
 """Each archive's ``__main__.py``. Each archive also gets the file ``LOG``, so that no bug logs a value."""
+
+KEEP_OPEN = """\
+import os, sys
+if os.path.isdir("/proc/self/fd"):
+    sys.path[0] = f"/proc/self/fd/{os.open(sys.path[0], os.O_RDONLY)}"
+"""
+"""Python opens an archive again for each import, and reads at the old offsets even if the kubelet has replaced it."""
 
 LOADER = """\
 import os, sys, zipimport
@@ -67,8 +71,8 @@ class Program:
     files: tuple[str, ...]
     libraries: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
-    is_compressed: bool = True
-    """Whether to compress meshkit's modules, which takes about a second for each megabyte."""
+    is_updated_in_place: bool = False
+    """Whether the ConfigMap has a fixed name. A process then keeps the archive with which it has started."""
 
     @property
     def archive(self) -> bytes:
@@ -86,6 +90,18 @@ class Program:
     def binary_data(self) -> dict[str, str]:
         """Return the field ``binaryData`` of the ConfigMap from which pods mount the program."""
         return {f"{self.name}.zip": base64.b64encode(self.archive).decode()}
+
+    def keep_stored_archive(self, wanted: Manifest, found: Manifest | None) -> Manifest:
+        """Return the object to write. If ``found`` is a ConfigMap with this program's files, keep its bytes."""
+        key = f"{self.name}.zip"
+        stored = ((found or {}).get("binaryData") or {}).get(key)
+        if not stored or key not in wanted.get("binaryData", ()):
+            return wanted
+        try:
+            files = archive.read(base64.b64decode(stored))
+        except BadZipFile:
+            return wanted
+        return wanted | {"binaryData": {key: stored}} if files == self._contents else wanted
 
     def create_volume(self, config_map: str) -> Manifest:
         """Return a pod's volume for the ConfigMap with the program."""
@@ -112,44 +128,45 @@ class Program:
 
     @cached_property
     def _archive(self) -> bytes:
-        return archive.write(file.compress() if self.is_compressed else file for file in self._contents)
+        return archive.write(self._contents)
 
     @cached_property
     def _digest(self) -> str:
         digest = hashlib.sha256()
-        for file in self._contents:
-            digest.update(f"{file.name}\0{len(file.content)}\0".encode() + file.content)
+        for name, content in sorted(self._contents.items()):
+            digest.update(f"{name}\0{len(content)}\0".encode() + content)
         return digest.hexdigest()
 
     @cached_property
-    def _contents(self) -> list[File]:
-        """Return the archive's files, sorted by name."""
-        entry = File("__main__.py", ENTRY.format(module=self.module).encode())
-        matched = (entry, *_read_modules((LOG, *self.files)), *_read_libraries(self.libraries))
-        found = {file.name: file for file in matched if not self._is_excluded(file.name)}
-        packages = {parent for name in found for parent in PurePosixPath(name).parents[:-1]}
-        for name in (f"{package}/__init__.py" for package in packages):
-            found.setdefault(name, File(name, b""))
-        return [found[name] for name in sorted(found)]
+    def _contents(self) -> dict[str, bytes]:
+        """Return the archive's files by name."""
+        matched = (*_read_modules((LOG, *self.files)), *_read_libraries(self.libraries))
+        found = {name: content for name, content in matched if not self._is_excluded(name)}
+        for package in {parent for name in found for parent in PurePosixPath(name).parents[:-1]}:
+            found.setdefault(f"{package}/__init__.py", b"")
+        start = KEEP_OPEN if self.is_updated_in_place else ""
+        found["__main__.py"] = (start + ENTRY.format(module=self.module)).encode()
+        return found
 
     def _is_excluded(self, name: str) -> bool:
         return any(fnmatchcase(name, pattern) for pattern in self.excluded)
 
 
-def _read_modules(patterns: Sequence[str]) -> Iterator[File]:
+def _read_modules(patterns: Sequence[str]) -> Iterator[tuple[str, bytes]]:
     for pattern in patterns:
         # Editors and macOS leave hidden files next to modules.
         paths = [path for path in PACKAGE.glob(pattern.removeprefix("meshkit/")) if not path.name.startswith(".")]
         if not paths:
             raise MeshkitError(f"meshkit's installation has no file {pattern}", libraries.INSTALL_HINT)
         for path in paths:
-            yield File(f"meshkit/{path.relative_to(PACKAGE).as_posix()}", source.strip(path.read_bytes()))
+            content = path.read_bytes().replace(b"\r\n", b"\n")  # git may convert a checkout's line endings
+            yield f"meshkit/{path.relative_to(PACKAGE).as_posix()}", content
 
 
-def _read_libraries(patterns: Sequence[str]) -> Iterator[File]:
-    available = libraries.read_files() if patterns else []
+def _read_libraries(patterns: Sequence[str]) -> Iterator[tuple[str, bytes]]:
+    available = libraries.read_files() if patterns else {}
     for pattern in patterns:
-        files = [file for file in available if fnmatchcase(file.name, pattern)]
+        files = [(name, content) for name, content in available.items() if fnmatchcase(name, pattern)]
         if not files:
             raise MeshkitError(f"meshkit's libraries for pods have no file {pattern}", libraries.INSTALL_HINT)
         yield from files

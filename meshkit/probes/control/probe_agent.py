@@ -43,7 +43,7 @@ def create_config_maps(session: AnySession, cluster: Cluster, values: Mapping[st
     kube = session.kube[cluster.name]
     held = kube.list_metadata("ConfigMap", cluster.namespace, selector=PROBES_OBJECTS)
     existing = {metadata["name"] for metadata in held}
-    missing = [] if get_archive_name() in existing else [_create_archive(cluster)]
+    missing = [] if get_archive_name() in existing else [_create_archive(kube, cluster)]
     segments = get_value(values, "agent.results.segments")
     count = segments if isinstance(segments, int) else SEGMENTS
     numbers = {"": count, **dict.fromkeys(ROLL_UPS, count_merged_segments(count)), **storage.count_segments(count)}
@@ -61,7 +61,7 @@ def ensure_archive(session: AnySession, cluster: Cluster) -> str:
     kube = session.kube[cluster.name]
     held = kube.list_metadata("ConfigMap", cluster.namespace, selector=ARCHIVE_SELECTOR)
     if all(metadata["name"] != get_archive_name() for metadata in held):
-        kube.apply(_create_archive(cluster))
+        kube.apply(_create_archive(kube, cluster))
     return get_archive_name()
 
 
@@ -83,15 +83,12 @@ def _list_mounted(kube: Kube, cluster: Cluster) -> Iterator[str]:
                 yield volume["configMap"]["name"]
 
 
-@Once
-def _encode_archive() -> dict[str, str]:
-    return AGENT.binary_data
-
-
-def _create_archive(cluster: Cluster) -> Manifest:
+def _create_archive(kube: Kube, cluster: Cluster) -> Manifest:
     manifest = _create_config_map(get_archive_name(), cluster, ARCHIVE_LABELS)
     # The name contains a digest of the content, so kubelets need not watch for changes.
-    return manifest | {"immutable": True, "binaryData": _encode_archive()}
+    manifest |= {"immutable": True, "binaryData": AGENT.binary_data}
+    unlabeled = kube.get(Ref("ConfigMap", get_archive_name(), cluster.namespace))
+    return AGENT.keep_stored_archive(manifest, unlabeled)
 
 
 def _create_config_map(name: str, cluster: Cluster, labels: Mapping[str, str]) -> Manifest:

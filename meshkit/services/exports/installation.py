@@ -61,7 +61,8 @@ def _compare(context: Context, dc: Datacenter) -> Iterator[tuple[Manifest, bool]
         *workloads.create_all(context.federation, dc),
     ]
     existing = call_each(context.kube[dc.name].get, list(map(get_ref, wanted)), limit=4)
-    for manifest, found in zip(wanted, existing, strict=True):
+    for each, found in zip(wanted, existing, strict=True):
+        manifest = workloads.PROGRAM.keep_stored_archive(each, found)
         if found and not is_managed(found["metadata"]):
             if manifest["kind"] not in ("Namespace", CRD):
                 text = f"{get_ref(manifest)} already exists, and meshkit did not create it"

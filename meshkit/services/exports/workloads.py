@@ -37,7 +37,7 @@ PROGRAM = Program(
         "meshkit/base/kubernetes.py",
         "meshkit/base/redaction/*.py",
     ),
-    is_compressed=False,
+    is_updated_in_place=True,
 )
 RESOURCES = {"requests": {"cpu": "20m", "memory": "64Mi"}, "limits": {"memory": "512Mi"}}
 
@@ -76,8 +76,7 @@ def create_controller(federation: Federation, dc: Datacenter) -> Iterator[Manife
     yield from rights.create_for_controller()
     yield from rights.create_for_proxies()
     yield _create_policy(CONTROLLER, {"from": [{"podSelector": {"matchLabels": PROXY_LABELS}}]})
-    program = create_object("ConfigMap", CONTROLLER, binaryData=PROGRAM.binary_data)
-    yield program
+    yield create_object("ConfigMap", CONTROLLER, binaryData=PROGRAM.binary_data)
     ports = [{"name": "http", "port": CONTROLLER_PORT}]
     yield _create_service(CONTROLLER, ports)
     probe = datacenter_values.probe_values(federation, dc, "")
@@ -87,7 +86,9 @@ def create_controller(federation: Federation, dc: Datacenter) -> Iterator[Manife
         command=PROGRAM.create_command(),
         readinessProbe=_create_readiness(CONTROLLER_PORT),
     )
-    yield _create_deployment(probe, dc, container, program, replicas=1, strategy={"type": "Recreate"})
+    yield _create_deployment(
+        probe, dc, container, name=CONTROLLER, digest=PROGRAM.digest[:16], replicas=1, strategy={"type": "Recreate"}
+    )
 
 
 def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manifest]:
@@ -110,7 +111,8 @@ def create_dns_server(federation: Federation, dc: Datacenter) -> Iterator[Manife
     )
     # The image's program has this file capability, and doesn't start without it.
     container["securityContext"]["capabilities"]["add"] = ["NET_BIND_SERVICE"]
-    yield _create_deployment(datacenter_values.probe_values(federation, dc, ""), dc, container, files, replicas=2)
+    probe = datacenter_values.probe_values(federation, dc, "")
+    yield _create_deployment(probe, dc, container, name=DNS_SERVER, digest=create_digest(files), replicas=2)
 
 
 def _select(name: str) -> Manifest:
@@ -131,10 +133,9 @@ def _create_readiness(port: int) -> Manifest:
 
 
 def _create_deployment(
-    probe: Mapping[str, Any], dc: Datacenter, container: Manifest, files: Manifest, **spec: Any
+    probe: Mapping[str, Any], dc: Datacenter, container: Manifest, *, name: str, digest: str, **spec: Any
 ) -> Manifest:
-    """Return a Deployment that mounts the ConfigMap ``files`` under its container's name, and restarts with it."""
-    name = files["metadata"]["name"]
+    """Return a Deployment that mounts the ConfigMap of the same name. A new ``digest`` restarts its pods."""
     common = {
         "imagePullPolicy": probe.get("imagePullPolicy") or "IfNotPresent",
         "resources": RESOURCES,
@@ -143,7 +144,7 @@ def _create_deployment(
     template = specs.create_template(
         [container | common],
         labels={COMPONENT: name},
-        annotations={"meshkit.dev/program": create_digest(files)},
+        annotations={"meshkit.dev/program": digest},
         serviceAccountName=name,
         automountServiceAccountToken=True,
         volumes=[{"name": "files", "configMap": {"name": name}}],

@@ -69,6 +69,7 @@ PROGRAM = Program(
     name="program",
     module="meshkit.services.expose.pod.main",
     files=(INSIDE, "meshkit/services/expose/pod/*.py", *GREETING_FILES),
+    is_updated_in_place=True,
 )
 OLD_ENTRY = """\
 import os, sys

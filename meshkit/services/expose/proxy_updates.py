@@ -47,8 +47,9 @@ def compare(context: Context, dc: Datacenter, place: Place) -> Iterator[ObjectCh
         if ref.kind == "Deployment":
             settings = context.federation.get_proxy_settings(place)
             manifest["spec"]["replicas"] = proxy_objects.choose_replicas(settings, found[ref])
-        if not is_current(manifest, found[ref]):
-            yield "update", ref, manifest
+        updated = proxy_objects.PROGRAM.keep_stored_archive(manifest, found[ref])
+        if not is_current(updated, found[ref]):
+            yield "update", ref, updated
 
 
 def _require_own(context: Context, place: Place, found: Mapping[Ref, Manifest]) -> None:

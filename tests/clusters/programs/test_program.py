@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import base64
-import io
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
 import sys
-import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -21,13 +20,14 @@ from fakes.local_pods import adapt_command
 from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
-from meshkit.clusters.programs import libraries
-from meshkit.clusters.programs.program import MAX_BYTES, PACKAGE
+from meshkit.clusters.programs import archive, libraries
+from meshkit.clusters.programs.program import PACKAGE
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
+from meshkit.services.exports import workloads
 from meshkit.services.expose import proxy_objects
 
 SMALL = [
@@ -52,6 +52,12 @@ for name in zipfile.ZipFile(sys.argv[1]).namelist():
     if name != "__main__.py":
         importlib.import_module(name.removesuffix(".py").removesuffix("/__init__").replace("/", "."))
 assert callable(sys.modules[sys.argv[2]].main)
+"""
+LATE_IMPORT = b"""
+import os, sys
+def main():
+    os.replace(sys.argv[1], sys.argv[0])
+    import meshkit.late
 """
 
 
@@ -90,16 +96,26 @@ def test_archive_has_all_imports(program, tmp_path):
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.parametrize("program", [AGENT, proxy_objects.PROGRAM], ids=lambda each: each.module)
-def test_archive_leaves_room_in_config_map(program):
-    assert len(program.archive) < 0.8 * MAX_BYTES
+def test_logged_line_numbers_are_those_of_source(tmp_path):
+    (tmp_path / "agent.zip").write_bytes(AGENT.archive)
+
+    done = run_python("-IS", "agent.zip", "collect", "--config", "missing.json", cwd=tmp_path)
+
+    number = re.findall(rb"meshkit/probes/pod/main.py:(\d+) in", done.stderr)[-1]
+    lines = (PACKAGE / "probes/pod/main.py").read_text().splitlines()
+    assert "node_collector.serve(" in lines[int(number) - 1]
 
 
-@pytest.mark.parametrize("program", [AGENT, *SMALL], ids=lambda each: each.module)
-def test_modules_need_no_docstrings(program):
-    with zipfile.ZipFile(io.BytesIO(program.archive)) as file:
-        own = [name for name in file.namelist() if name.startswith("meshkit/")]
-        assert [name for name in own if b"__doc__" in file.read(name)] == []
+@needs_linux("the programs of pods")
+@pytest.mark.parametrize("program", [proxy_objects.PROGRAM, workloads.PROGRAM], ids=lambda each: each.module)
+def test_process_keeps_its_archive_when_kubelet_replaces_it(program, tmp_path):
+    files = archive.read(program.archive) | {program.module.replace(".", "/") + ".py": LATE_IMPORT}
+    (tmp_path / "old.zip").write_bytes(archive.write(files | {"meshkit/late.py": b"print('old')"}))
+    (tmp_path / "new.zip").write_bytes(archive.write({"meshkit/late.py": b"print('new')"}))
+
+    done = run_python("-IS", "old.zip", "new.zip", cwd=tmp_path)
+
+    assert done.stdout == b"old\n", done.stderr
 
 
 def test_installed_libraries_do_not_change_archive(tmp_path):
@@ -110,14 +126,6 @@ def test_installed_libraries_do_not_change_archive(tmp_path):
     done = run_python("-c", PRINT_AGENT, env=os.environ | {"PYTHONPATH": str(tmp_path)})
 
     assert done.stdout == AGENT.archive, done.stderr
-
-
-def test_comments_and_docstrings_change_no_object_of_proxies(package, create_proxies):
-    before = create_proxies()
-    module = package / PROXY_MODULE
-    module.write_text("# A new comment\n\n" + module.read_text().replace('"""', '"""New words.\n\n', 1))
-
-    assert create_proxies() == before
 
 
 def test_line_endings_and_hidden_files_change_no_object_of_proxies(package, create_proxies):
@@ -146,9 +154,8 @@ def test_threads_share_one_archive():
     assert all(each is archives[0] for each in archives)
 
 
-def test_digest_depends_on_files_and_not_on_compression():
+def test_digest_depends_on_files():
     program = container.PROGRAM
-    assert replace(program, is_compressed=False).digest == program.digest
     assert replace(program, excluded=("meshkit/diagnosis/capture/packet.py",)).digest != program.digest
 
 

@@ -61,7 +61,7 @@ def test_no_module_imports_excluded_part_of_dnspython(agent: Path) -> None:
     """Imports in functions count too, because dnspython has some."""
     imported = set()
     with zipfile.ZipFile(agent) as file:
-        excluded = {each.name for each in libraries.read_files()} - set(file.namelist())
+        excluded = set(libraries.read_files()) - set(file.namelist())
         for node in (node for name in file.namelist() for node in ast.walk(ast.parse(file.read(name)))):
             if isinstance(node, ast.Import):
                 imported |= {alias.name for alias in node.names}

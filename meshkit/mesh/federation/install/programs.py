@@ -20,7 +20,10 @@ def create_config_maps(context: Context, datacenter: Datacenter, release: Releas
     if is_keeper_missing(context, datacenter):
         archive = manifests.create_object("ConfigMap", get_archive_name(), datacenter)
         archive["metadata"]["labels"] |= KEEPER_LABELS
-        context.kube[datacenter.name].apply(archive | {"immutable": True, "binaryData": KEEPER.binary_data})
+        archive |= {"immutable": True, "binaryData": KEEPER.binary_data}
+        kube = context.kube[datacenter.name]
+        unlabeled = kube.get(Ref("ConfigMap", get_archive_name(), datacenter.namespace))
+        kube.apply(KEEPER.keep_stored_archive(archive, unlabeled))
 
 
 def is_keeper_missing(context: Context, datacenter: Datacenter) -> bool:

@@ -1,0 +1,47 @@
+"""Test that programs and charts leave a quarter of Kubernetes' size limits free."""
+
+import base64
+import gzip
+import json
+
+import pytest
+
+from charts import rendering
+from fakes.federation import described
+from meshkit.base.model.exposure import Place
+from meshkit.mesh.keeper.program import KEEPER
+from meshkit.probes.control.agent_program import AGENT
+from meshkit.services.exports import workloads
+from meshkit.services.expose import proxy_objects
+
+USABLE = 0.75
+DATA_BYTES = 1 << 20
+"""The limit of a ConfigMap or a Secret (MaxSecretSize in Kubernetes' core API)."""
+
+ANNOTATION_BYTES = 256 << 10
+"""The limit of an object's annotations. A client-side ``kubectl apply`` copies the whole object into one."""
+
+
+@pytest.mark.parametrize(
+    "program", [AGENT, KEEPER, proxy_objects.PROGRAM, workloads.PROGRAM], ids=lambda each: each.module
+)
+def test_program_leaves_room_in_config_map(program):
+    assert len(program.archive) < USABLE * DATA_BYTES
+
+
+def test_rendered_objects_leave_room_in_annotation_of_kubectl_apply():
+    federation = described()
+    proxies = proxy_objects.create_objects(federation, federation.primary, Place("aks", "shop"))
+    for each in (*proxies, *workloads.create_all(federation, federation.primary)):
+        assert len(json.dumps(each)) < USABLE * ANNOTATION_BYTES, each["metadata"]["name"]
+
+
+@pytest.mark.parametrize("chart", rendering.NAMES)
+def test_release_leaves_room_in_secret_of_helm(chart):
+    """Helm stores the chart's files, the values and the manifests as JSON, with gzip and base64."""
+    values = rendering.meshkit_values(chart)
+    paths = [path for path in (rendering.CHARTS / chart).rglob("*") if path.is_file()]
+    files = [base64.b64encode(path.read_bytes()).decode() for path in paths]
+    release = json.dumps([files, values, rendering.render(chart, values)])
+
+    assert len(base64.b64encode(gzip.compress(release.encode()))) < USABLE * DATA_BYTES
