@@ -96,7 +96,7 @@ def _render_fix(text: str) -> str:
 
 def _render_checks(_: str) -> str:
     lines = ["| Code | Healthy if | Fix |", "|---|---|---|"]
-    lines += [f"| `{c.code}` | {_escape(c.fact)} | {_render_fix(c.hint).replace('|', PIPE)} |" for c in CHECKS]
+    lines += [f"| `{c.code}` | {_escape(c.fact)} | {_render_fix(c.fix).replace('|', PIPE)} |" for c in CHECKS]
     return "\n".join(lines) + "\n"
 
 

@@ -25,7 +25,7 @@ from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.findings import evaluate
-from meshkit.mesh.checks.check import Violation, fill_hint
+from meshkit.mesh.checks.check import fill_fix
 from meshkit.mesh.consul.names import GATEWAY_SERVICE, probe_service
 from meshkit.mesh.federation import connections
 from meshkit.mesh.federation.context import Context
@@ -102,7 +102,9 @@ def _render_hints(context: Context, path: ServicePath) -> Iterator[tuple[str, st
     state = observe(context)
     for check in CHECKS:
         for end in (path.source, path.destination):
-            hint = fill_hint(check.hint, [Violation(end.datacenter, "", path.destination.service)], state)
+            hint = fill_fix(
+                check.fix, [Problem("", end.datacenter, names={"service": path.destination.service})], state
+            )
             # Only the user knows which service may connect.
             yield (
                 check.code,

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.model.changes import READ_ONLY, Change, DatacenterUpgrade, StepResult
 from meshkit.base.model.federation import Federation
-from meshkit.base.model.federation_state import CheckResult, Problem
+from meshkit.base.model.federation_state import CheckResult, ListedProblem
 from meshkit.base.model.renewal import Deadline
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ class ExposedService:
     headless: bool = False
     members: Mapping[str, str] = field(default_factory=dict)
     """The state of each member of a headless Service, by hostname."""
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[ListedProblem, ...] = ()
     exported: bool = False
     """Whether a ServiceExport shares the Service."""
     session_affinity: bool = False

@@ -12,7 +12,7 @@ from meshkit.base.model.federation_state import (
     DatacenterState,
     FederationState,
     LinkState,
-    Problem,
+    ListedProblem,
     ProgramState,
 )
 from meshkit.base.model.nodes import LostNode
@@ -68,7 +68,7 @@ def as_json(seen: FederationState) -> dict[str, Any]:
     }
 
 
-def problem_as_json(problem: Problem) -> dict[str, Any]:
+def problem_as_json(problem: ListedProblem) -> dict[str, Any]:
     """Return a problem as JSON-ready data."""
     return {
         "severity": problem.severity,
@@ -114,7 +114,7 @@ def remarks(seen: FederationState) -> Iterator[str]:
     yield f"{subject} {_get_verdict(seen)}"
 
 
-def describe_problems(problems: Sequence[Problem]) -> Iterator[str]:
+def describe_problems(problems: Sequence[ListedProblem]) -> Iterator[str]:
     """Yield the first problems with their fixes."""
     for each in problems[:MAX_PROBLEMS]:
         is_named = each.subject == each.category or each.text.startswith(f"{each.subject}: ")

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
-from meshkit.base.model.federation_state import FederationState, Problem
+from meshkit.base.model.federation_state import FederationState, ListedProblem
 from meshkit.diagnosis.health.paths import Path, State
 from meshkit.probes.outages.grouping import find_outages
 from meshkit.probes.outages.outage import Outage
@@ -52,7 +52,7 @@ class Overview:
     steady: SteadyRanks = field(default_factory=SteadyRanks)
 
     @property
-    def problems(self) -> tuple[Problem, ...]:
+    def problems(self) -> tuple[ListedProblem, ...]:
         """Return the problems, most severe first."""
         return self.state.problems
 

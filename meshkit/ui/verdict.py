@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from meshkit.base.model.federation_state import DatacenterState, FederationState, Problem
+from meshkit.base.model.federation_state import DatacenterState, FederationState, ListedProblem
 from meshkit.diagnosis.health import reader
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Unreadable
@@ -71,7 +71,7 @@ def _get_error(part: Part[Any]) -> Unreadable | None:
     return Unreadable(part.error, part.hint, part.failed_since) if part.error else None
 
 
-def _describe_outage(problem: Problem, clusters: Mapping[str, Cluster], now: float, entry: str) -> Problem:
+def _describe_outage(problem: ListedProblem, clusters: Mapping[str, Cluster], now: float, entry: str) -> ListedProblem:
     """Add when a cluster became unreachable, the error's own hint, and a cluster that still reaches its ``entry``."""
     name = problem.datacenter
     part = clusters[name].state

@@ -9,10 +9,11 @@ from cli.test_support_bundle import read_archive
 from cli.test_trace_exposures import CALLER, EXPOSE, POD, SERVER
 from fakes.kubeconfig import write_kubeconfig
 from meshkit import Fleet
+from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.health import catalog
 from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS
 from meshkit.services.expose.pod.names import COUNTERS, NO_PODS, PROXY, REFUSED
@@ -183,7 +184,7 @@ def test_reasons_of_probes_are_explained(meshkit):
 
 
 def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
-    new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Violation("aks", "the fact is wrong")])
+    new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Problem("the fact is wrong", "aks")])
     monkeypatch.setattr(catalog, "CHECKS", (*catalog.CHECKS, new))
     is_healthy, codes = read_verdicts(shop, world, tmp_path)
     assert (is_healthy, codes[0]) == (False, "new")

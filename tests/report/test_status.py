@@ -18,7 +18,7 @@ from meshkit.base.model.federation_state import (
     FederationState,
     GatewayState,
     LinkState,
-    Problem,
+    ListedProblem,
     ServerState,
 )
 from meshkit.cli import console
@@ -50,9 +50,9 @@ BROKEN = FederationState(
     (LinkState("aks", "eks", healthy=False, reason="eks: no answer"), LinkState("eks", "aks", healthy=True)),
     checks=(replace(PASSED, verdict="skip"),),
     problems=(
-        Problem("error", "shop/web", "aks/shop has no Service web", "restore the Service: meshkit federate"),
-        Problem("unknown", "eks", "eks: no answer"),
-        Problem("warning", "clusters", "aks: Secret meshkit-gossip: missing or changed", category="clusters"),
+        ListedProblem("error", "shop/web", "aks/shop has no Service web", "restore the Service: meshkit federate"),
+        ListedProblem("unknown", "eks", "eks: no answer"),
+        ListedProblem("warning", "clusters", "aks: Secret meshkit-gossip: missing or changed", category="clusters"),
     ),
     examined="2 datacenters and 1 exposure",
 )

@@ -167,8 +167,8 @@ class LinkState:
 
 
 Verdict = Literal["pass", "warn", "fail", "skip"]
-Severity = Literal["error", "unknown", "warning"]
-SEVERITIES: tuple[Severity, ...] = ("error", "unknown", "warning")
+ListedSeverity = Literal["error", "unknown", "warning"]
+"""The words for a ``Severity`` in the results of ``check`` and ``status``."""
 
 
 @dataclass(frozen=True)
@@ -184,13 +184,13 @@ class CheckResult:
 
 
 @dataclass(frozen=True)
-class Problem:
-    """One finding of a check. ``code`` is for ``meshkit explain``.
+class ListedProblem:
+    """The public form of a ``Problem`` in the list of ``meshkit status``. ``code`` is for ``meshkit explain``.
 
     ``destination`` is set for a path from ``datacenter``. ``since`` is in Unix seconds, or 0 if it is unknown.
     """
 
-    severity: Severity
+    severity: ListedSeverity
     subject: str
     text: str
     fix: str = ""
@@ -213,7 +213,7 @@ class FederationState:
     """The arguments with which ``meshkit rotate`` finishes them. Until then, the old secrets can still be valid."""
     is_gitops: bool = False
     checks: tuple[CheckResult, ...] = field(default=(), repr=False)
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[ListedProblem, ...] = ()
     examined: str = ""
     """The results of all checks, their findings by severity, and their subjects. ``health.evaluator`` adds these."""
 

@@ -8,7 +8,8 @@ from dataclasses import fields, replace
 from datetime import UTC, datetime
 
 from meshkit.base.model.exposure import NONE
-from meshkit.base.model.federation_state import SEVERITIES, CheckResult, FederationState, Problem, Severity, Verdict
+from meshkit.base.model.federation_state import CheckResult, FederationState, ListedProblem, ListedSeverity, Verdict
+from meshkit.base.model.problems import Problem
 from meshkit.base.model.shared_exposure import expose_controllers
 from meshkit.diagnosis.health import exposures, schedules
 from meshkit.diagnosis.health.catalog import select_checks
@@ -16,9 +17,10 @@ from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.mesh.checks import clusters
-from meshkit.mesh.checks.check import Check, Violation, create_result, fill_hint, join_texts
+from meshkit.mesh.checks.check import WORST_FIRST, Check, create_result, fill_fix, get_verdict, join_texts
 
-SEVERITY_BY_VERDICT: dict[Verdict, Severity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
+SEVERITY_BY_VERDICT: dict[Verdict, ListedSeverity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
+LISTED_ORDER = [SEVERITY_BY_VERDICT[each] for each in WORST_FIRST]
 
 CONSEQUENCES = frozenset({"wan_member_not_alive", "remote_server_unhealthy", "remote_service_missing"})
 """Checks that fail for each pair of datacenters after a path or a cluster is lost. The problems list only that loss."""
@@ -31,7 +33,7 @@ def evaluate(observation: Observation) -> FederationState:
     return replace(state, checks=checks, problems=problems, examined=_describe_scope(observation))
 
 
-def evaluate_exposures(summary: ExposureSummary) -> tuple[Problem, ...]:
+def evaluate_exposures(summary: ExposureSummary) -> tuple[ListedProblem, ...]:
     """Return the problems that ``evaluate`` would list for these exposures."""
     observation = Observation(federation="", seen_at=datetime.now(UTC), datacenters=(), links=(), exposed=summary)
     return _run(observation, exposures.CHECKS)[1]
@@ -39,35 +41,35 @@ def evaluate_exposures(summary: ExposureSummary) -> tuple[Problem, ...]:
 
 def _run(
     observation: Observation, checks: Sequence[Check[Observation]]
-) -> tuple[tuple[CheckResult, ...], tuple[Problem, ...]]:
+) -> tuple[tuple[CheckResult, ...], tuple[ListedProblem, ...]]:
     results: list[CheckResult] = []
-    problems: list[Problem] = []
+    problems: list[ListedProblem] = []
     for check in checks:
-        violations = tuple(check.find_violations(observation))
-        results.append(create_result(observation, check, violations))
-        problems += _list_problems(observation, check, violations)
+        found = tuple(check.detect(observation))
+        results.append(create_result(observation, check, found))
+        problems += _list_problems(observation, check, found)
     problems = list(dict.fromkeys(problems))  # several checks can miss the same data
     if any(map(_is_loss, problems)):
         problems = [each for each in problems if each.code not in CONSEQUENCES]
-    problems.sort(key=lambda problem: SEVERITIES.index(problem.severity))
+    problems.sort(key=lambda problem: LISTED_ORDER.index(problem.severity))
     return tuple(results), tuple(problems)
 
 
 def _list_problems(
-    observation: Observation, check: Check[Observation], violations: Sequence[Violation]
-) -> Iterator[Problem]:
-    """Yield a problem for each violation with its own subject, and one for each datacenter with other violations."""
+    observation: Observation, check: Check[Observation], problems: Sequence[Problem]
+) -> Iterator[ListedProblem]:
+    """Yield an entry for each problem with its own subject, and one for each datacenter with other problems."""
     groups = defaultdict(list)
-    for number, each in enumerate(violations):
+    for number, each in enumerate(problems):
         groups[number if each.subject else each.datacenter].append(each)
     for group in groups.values():
         first = group[0]
         is_unreachable = check is clusters.REACHABLE  # the cluster itself may be healthy
-        yield Problem(
-            severity="unknown" if is_unreachable else SEVERITY_BY_VERDICT[first.verdict or check.on_failure],
+        yield ListedProblem(
+            severity="unknown" if is_unreachable else SEVERITY_BY_VERDICT[get_verdict(check, first)],
             subject=first.datacenter if is_unreachable else first.subject or check.category,
             text=join_texts(group),
-            fix=fill_hint(first.hint or check.hint, group, observation),
+            fix=fill_fix(first.fix or check.fix, group, observation),
             code=first.code or check.code,
             category=check.category,
             datacenter=first.datacenter,
@@ -76,7 +78,7 @@ def _list_problems(
         )
 
 
-def _is_loss(problem: Problem) -> bool:
+def _is_loss(problem: ListedProblem) -> bool:
     is_broken_path = problem.code == schedules.FAILING.code and problem.severity == "error" and problem.destination
     return bool(is_broken_path) or problem.code == clusters.REACHABLE.code
 

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from functools import partial
 
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.federation_state import Verdict
+from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, State
 from meshkit.services.exports.pod.documents import Problem as ExportProblem
 
@@ -22,35 +22,35 @@ OF_PROXIES = frozenset(cause.code for cause in PROXY_CAUSES)
 OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity != "note") - OF_PROXIES
 
 
-def _find_violations(codes: Collection[str], observation: Observation) -> Iterator[Violation]:
+def _find_problems(codes: Collection[str], observation: Observation) -> Problems:
     summary = observation.exposed
     for issue in summary.issues:
         if issue.code in codes:
             first, *others = sorted({summary.exposures[path] for path in issue.paths})
-            yield Violation(
-                issue.datacenter,
+            yield Problem(
                 issue.text,
-                hint=issue.fix,
-                verdict="warn" if issue.severity == "warning" else "fail",
+                issue.datacenter,
+                fix=issue.fix,
+                severity=issue.severity,
                 code=issue.code,
                 subject=f"{first} and {len(others)} more" if others else first,
             )
     for name, why in summary.unavailable.items():
         hint = "first fix the failed checks above, or your access to the namespaces"
-        yield Violation("", f"could not check {name}: {why}", hint=hint, verdict="skip", code="exposure_unavailable")
+        yield Problem(f"could not check {name}: {why}", fix=hint, is_unreadable=True, code="exposure_unavailable")
 
 
-def _find_export_problems(observation: Observation) -> Iterator[Violation]:
+def _find_export_problems(observation: Observation) -> Problems:
     reading = observation.exposed.exports
     for dc in observation.datacenters:
         if error := reading.errors.get(dc.name):
             text = f"could not check the exports of {dc.name}: {error.text}"
-            yield Violation(dc.name, text, hint=error.hint, verdict="skip")
+            yield Problem(text, dc.name, fix=error.hint, is_unreadable=True)
         for each in reading.states.get(dc.name, State()).problems:
-            verdict: Verdict = "fail" if each.is_error else "warn"
+            severity: Severity = "error" if each.is_error else "warning"
             text = f"{each.text} ({dc.name}/{each.export})"
-            yield Violation(
-                dc.name, text, hint=_create_export_hint(dc.context, each), verdict=verdict, subject=each.export
+            yield Problem(
+                text, dc.name, fix=_create_export_hint(dc.context, each), severity=severity, subject=each.export
             )
 
 
@@ -81,8 +81,8 @@ CHECKS = (
         code="exposure_proxies_unhealthy",
         category=CATEGORY,
         fact="the proxies of exposed Services are ready and up to date",
-        hint=DEEP,
-        find_violations=partial(_find_violations, OF_PROXIES),
+        fix=DEEP,
+        detect=partial(_find_problems, OF_PROXIES),
         needs="nothing",
         codes=OF_PROXIES,
         applies=_has_exposures,
@@ -91,8 +91,8 @@ CHECKS = (
         code="exposure_unavailable",
         category=CATEGORY,
         fact="callers can use each datacenter of their exposed Services",
-        hint=DEEP,
-        find_violations=partial(_find_violations, OF_PATHS),
+        fix=DEEP,
+        detect=partial(_find_problems, OF_PATHS),
         needs="nothing",
         codes=OF_PATHS,
         applies=_has_exposures,
@@ -101,8 +101,8 @@ CHECKS = (
         code=EXPORT_PROBLEM,
         category=CATEGORY,
         fact="all ServiceExports are valid, agree with each other and reach all clusters",
-        hint="list the exports and their problems: meshkit expose list",
-        find_violations=_find_export_problems,
+        fix="list the exports and their problems: meshkit expose list",
+        detect=_find_export_problems,
         needs="nothing",
         applies=_has_exports,
     ),
@@ -110,10 +110,10 @@ CHECKS = (
         code=NOT_ISOLATED,
         category=CATEGORY,
         fact=ISOLATED,
-        hint="turn on the cluster's enforcement of NetworkPolicies, then test again: meshkit expose verify",
-        find_violations=partial(_find_violations, {NOT_ISOLATED}),
+        fix="turn on the cluster's enforcement of NetworkPolicies, then test again: meshkit expose verify",
+        detect=partial(_find_problems, {NOT_ISOLATED}),
         needs="nothing",
-        on_failure="warn",
+        severity="warning",
         applies=_has_exposures,
     ),
 )

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
 
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.deploy.outcomes import RUNNING
 from meshkit.diagnosis.health.observation import Observation
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 
 
-def _find_incomplete(observation: Observation) -> Iterator[Violation]:
+def _find_incomplete(observation: Observation) -> Problems:
     by_release = defaultdict(list)
     for each in observation.releases:
         by_release[f"{each.namespace}/{each.name}"].append(each)
@@ -20,10 +20,10 @@ def _find_incomplete(observation: Observation) -> Iterator[Violation]:
             first, *others = sorted(faulty, key=lambda each: each.state == "behind")
             noun = "cluster" if len(others) == 1 else "clusters"
             more = f"; not up to date in {len(others)} other {noun}" if others else ""
-            yield Violation(
-                first.cluster,
+            yield Problem(
                 f"{first.state} in {first.cluster}: {first.detail}{more}",
-                hint=f"show the state in each cluster: meshkit deploy status {first.name} -n {first.namespace}",
+                first.cluster,
+                fix=f"show the state in each cluster: meshkit deploy status {first.name} -n {first.namespace}",
                 subject=title,
             )
 
@@ -33,10 +33,10 @@ CHECKS = (
         code="release_incomplete",
         category="releases",
         fact="the last rollout of each release has reached all of its clusters",
-        hint="show the state in each cluster: meshkit deploy status",
-        find_violations=_find_incomplete,
+        fix="show the state in each cluster: meshkit deploy status",
+        detect=_find_incomplete,
         needs="nothing",
-        on_failure="warn",
+        severity="warning",
         applies=lambda observation: bool(observation.releases),
     ),
 )

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import TypeVar
 
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.health.observation import Observation, Unreadable
 from meshkit.diagnosis.health.paths import MIN_FAILURES, WORKING, AgentResults, Path
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.names import probe_service
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.inventory import NOT_READY, SILENT
@@ -22,23 +23,23 @@ T = TypeVar("T")
 TEST = "repair the receiver or its Secret, then send a test message: meshkit probe schedule test"
 
 
-def _find_failing(observation: Observation) -> Iterator[Violation]:
+def _find_failing(observation: Observation) -> Problems:
     results = _select(observation.schedules, AgentResults)
     found = [*_find_broken_paths(_list_paths(observation), "datacenters" if observation.federation else "clusters")]
     for source, each in results.items():
         for series, last in each.others.items():
             if last.failing >= MIN_FAILURES:
                 text = f"probe {series.probe} fails ({REASONS.get(last.reason, last.reason)})"
-                found.append(Violation(source, text, subject=f"{source} → {series.target}", since=last.since))
+                found.append(Problem(text, source, subject=f"{source} → {series.target}", since=last.since))
     yield from _add_hint(observation, found, "results")
     yield from _find_unreadable(observation, observation.schedules)
 
 
-def _find_unmet(observation: Observation) -> Iterator[Violation]:
+def _find_unmet(observation: Observation) -> Problems:
     found = [
-        Violation(
-            source,
+        Problem(
             f"probe {each.series.probe} misses its expectation {each.expectation!r}: {each.detail}",
+            source,
             subject=f"{source} → {each.series.target}",
             since=each.since,
         )
@@ -55,7 +56,7 @@ def _is_failing(results: AgentResults, series: Series) -> bool:
     return last is not None and last.failing >= MIN_FAILURES
 
 
-def _find_degraded(observation: Observation) -> Iterator[Violation]:
+def _find_degraded(observation: Observation) -> Problems:
     found = []
     for path in sorted(_list_paths(observation).values(), key=lambda path: -(path.loss or 0.0)):
         if path.state == "lossy":
@@ -67,37 +68,37 @@ def _find_degraded(observation: Observation) -> Iterator[Violation]:
         for series, last in results.others.items():
             if last.is_lossy and last.failing < MIN_FAILURES:
                 text = f"{last.loss:.1%} of the probes {series.probe} fail"
-                found.append(Violation(source, text, subject=f"{source} → {series.target}"))
+                found.append(Problem(text, source, subject=f"{source} → {series.target}"))
     return _add_hint(observation, found, "results")
 
 
-def _find_waiting(observation: Observation) -> Iterator[Violation]:
+def _find_waiting(observation: Observation) -> Problems:
     for source, results in _select(observation.schedules, AgentResults).items():
         for name in results.waiting:
             job = shlex.quote(f"mesh-probe-{name}")
             hint = f"wait for its CronJob, or start a job now: {{kubectl}} create job {job}-now --from=cronjob/{job}"
-            yield Violation(source, f"probe {name} has no results yet", hint=hint, subject=source)
+            yield Problem(f"probe {name} has no results yet", source, fix=hint, subject=source)
 
 
-def _find_unsent(observation: Observation) -> Iterator[Violation]:
+def _find_unsent(observation: Observation) -> Problems:
     hint = f"{TEST} {observation.selection}".rstrip()
     for source, results in _select(observation.schedules, AgentResults).items():
         if results.webhook_error:
-            yield Violation(source, f"notifications fail: {results.webhook_error}", hint=hint, subject=source)
+            yield Problem(f"notifications fail: {results.webhook_error}", source, fix=hint, subject=source)
 
 
-def _find_node_faults(observation: Observation) -> Iterator[Violation]:
+def _find_node_faults(observation: Observation) -> Problems:
     """Yield the faults that don't result from others, and the nodes whose agents have stopped reporting."""
     reports = _select(observation.node_schedules, NodeReport)
     faults = diagnosis.add_causes([fault for report in reports.values() for fault in report.faults])
     found = [
-        Violation(fault.cluster, fault.text, verdict="fail" if fault.is_down else "warn", subject=fault.cluster)
+        Problem(fault.text, fault.cluster, severity="error" if fault.is_down else "warning", subject=fault.cluster)
         for fault in faults
         if not fault.causes
     ]
     for name, report in reports.items():
         lost = [node for node in report.nodes[name] if node.untested in (NOT_READY, SILENT)]
-        found += [Violation(name, text, verdict="warn", subject=name) for _, text in describe_untested(lost)]
+        found += [Problem(text, name, severity="warning", subject=name) for _, text in describe_untested(lost)]
     yield from _add_hint(observation, found, "results --by node")
     yield from _find_unreadable(observation, observation.node_schedules)
 
@@ -111,27 +112,27 @@ def _list_paths(observation: Observation) -> Paths:
     return {(path.source, path.destination): path for each in results for path in each.paths.values()}
 
 
-def _add_hint(observation: Observation, violations: list[Violation], command: str) -> Iterator[Violation]:
+def _add_hint(observation: Observation, problems: list[Problem], command: str) -> Problems:
     words = " ".join(filter(None, (command, observation.selection)))
-    for each in violations:
+    for each in problems:
         hint = f"show the recent results: meshkit probe {words}"
         if each.destination and observation.federation:
             source = f"{each.datacenter}/{probe_service(each.datacenter)}"
             destination = f"{each.destination}/{probe_service(each.destination)}"
             hint = f"find the broken hop: meshkit trace {source} {destination}"
-        yield replace(each, hint=hint)
+        yield replace(each, fix=hint)
 
 
-def _find_unreadable(observation: Observation, readings: Mapping[str, object]) -> Iterator[Violation]:
+def _find_unreadable(observation: Observation, readings: Mapping[str, object]) -> Problems:
     """Yield the results that can't be read. Another check reports the clusters that are unreachable as a whole."""
     unreachable = {dc.name for dc in observation.datacenters if dc.error}
     for name, each in _select(readings, Unreadable).items():
         if name not in unreachable:
-            yield Violation(name, each.text, hint=each.hint, verdict="skip", subject=name, since=each.since)
+            yield Problem(each.text, name, fix=each.hint, is_unreadable=True, subject=name, since=each.since)
 
 
-def _find_broken_paths(paths: Paths, noun: str) -> Iterator[Violation]:
-    """Yield a violation for each broken path, or only one if all paths to or from a cluster are broken."""
+def _find_broken_paths(paths: Paths, noun: str) -> Problems:
+    """Yield a problem for each broken path, or only one if all paths to or from a cluster are broken."""
     down = {pair: path for pair, path in paths.items() if path.state == "down"}
     for end, direction in ((1, "from"), (0, "to")):
         for name in sorted({pair[end] for pair in down}):
@@ -152,11 +153,11 @@ def _find_broken_paths(paths: Paths, noun: str) -> Iterator[Violation]:
             yield _describe_path(path, "probes fail in both directions", subject=f"{source} ⇄ {destination}")
 
 
-def _describe_path(path: Path, text: str, *, subject: str = "") -> Violation:
+def _describe_path(path: Path, text: str, *, subject: str = "") -> Problem:
     reason = f" ({path.layer}: {REASONS.get(path.reason, path.reason)})" if path.reason else ""
-    return Violation(
-        path.source,
+    return Problem(
         f"{text}{reason}",
+        path.source,
         subject=subject or f"{path.source} → {path.destination}",
         destination=path.destination,
         since=path.since,
@@ -172,8 +173,8 @@ FAILING = Check[Observation](
     code="scheduled_probes_failing",
     category="probes",
     fact="no scheduled probe has failed twice in a row",
-    hint=RESULTS,
-    find_violations=_find_failing,
+    fix=RESULTS,
+    detect=_find_failing,
     needs="cluster",
     applies=_has_schedules,
 )
@@ -181,8 +182,8 @@ UNMET = Check[Observation](
     code="scheduled_expectation_unmet",
     category="probes",
     fact="scheduled probes meet their expectations",
-    hint=RESULTS,
-    find_violations=_find_unmet,
+    fix=RESULTS,
+    detect=_find_unmet,
     needs="cluster",
     applies=_has_schedules,
 )
@@ -193,38 +194,38 @@ CHECKS = (
         code="scheduled_probes_degraded",
         category="probes",
         fact="scheduled probes show no loss or unusual latency",
-        hint=RESULTS,
-        find_violations=_find_degraded,
+        fix=RESULTS,
+        detect=_find_degraded,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
         applies=_has_schedules,
     ),
     Check[Observation](
         code="scheduled_probes_waiting",
         category="probes",
         fact="each CronJob of the schedule has results",
-        hint="wait for the first jobs. List the CronJobs with: {kubectl} get cronjobs",
-        find_violations=_find_waiting,
+        fix="wait for the first jobs. List the CronJobs with: {kubectl} get cronjobs",
+        detect=_find_waiting,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
         applies=_has_schedules,
     ),
     Check[Observation](
         code="scheduled_notifications_failing",
         category="probes",
         fact="no notification has failed",
-        hint=TEST,
-        find_violations=_find_unsent,
+        fix=TEST,
+        detect=_find_unsent,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
         applies=_has_schedules,
     ),
     Check[Observation](
         code="scheduled_node_probes_failing",
         category="probes",
         fact="scheduled probes from nodes work",
-        hint=f"{RESULTS} --by node",
-        find_violations=_find_node_faults,
+        fix=f"{RESULTS} --by node",
+        detect=_find_node_faults,
         needs="cluster",
         applies=lambda observation: bool(observation.node_schedules),
     ),

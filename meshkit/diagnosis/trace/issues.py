@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from meshkit.base.model.federation_state import CheckResult, Verdict
-from meshkit.base.model.problems import MOST_SEVERE_FIRST, Severity
+from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Severity
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.hops import CONTROL_PLANE, order
 from meshkit.diagnosis.trace.result import Diagnosis
@@ -23,7 +23,7 @@ SEVERITIES: dict[Verdict, Severity] = {"fail": "error", "warn": "warning"}
 
 @dataclass(frozen=True)
 class Issue(Finding):
-    """A cause or a failed check, with the paths that it affects."""
+    """The public form of a cause or a failed check, with the paths that it affects."""
 
     paths: tuple[str, ...] = ()
 
@@ -53,7 +53,7 @@ class DoctorReport:
     @property
     def errors(self) -> int:
         """The number of issues that are neither warnings nor notes."""
-        return sum(issue.severity not in ("warning", "note") for issue in self.issues)
+        return sum(issue.severity in BREAKING for issue in self.issues)
 
     @property
     def healthy(self) -> bool:

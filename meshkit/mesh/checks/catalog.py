@@ -20,6 +20,6 @@ FEDERATION_CHECKS: tuple[Check[FederationState], ...] = (
 )
 
 CONVERGENCE = tuple(
-    check for check in (*servers.CHECKS, *gateways.CHECKS, *wan.CHECKS, *settings.CHECKS) if check.on_failure == "fail"
+    check for check in (*servers.CHECKS, *gateways.CHECKS, *wan.CHECKS, *settings.CHECKS) if check.severity == "error"
 )
 """Checks that may fail for some time after an installation. ``federate`` waits until these checks pass."""

@@ -12,6 +12,7 @@ from typing import Any, Generic, Literal, TypeVar
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation_state import CheckResult, DatacenterState, FederationState, Verdict
+from meshkit.base.model.problems import BREAKING, Problem, Severity
 from meshkit.base.process import hints
 
 Needs = Literal["nothing", "cluster", "consul"]
@@ -20,70 +21,51 @@ S = TypeVar("S", bound=FederationState)
 
 WORST_FIRST: tuple[Verdict, ...] = ("fail", "skip", "warn")
 MAX_SHOWN = 5
-"""The number of violations that a text names."""
+"""The number of problems that a text names."""
 
 UNREADABLE_HINT = "check your VPN, credentials and kubeconfig: {kubectl} get pods"
 
 
 @dataclass(frozen=True)
-class Violation:
-    """A reason why a check fails. ``datacenter`` and ``service`` are for the command in the hint, and may be empty.
-
-    ``hint``, ``verdict`` and ``code`` replace the check's values. The verdict ``skip`` stands for unreadable data.
-    The other fields are those of a ``Problem``.
-    """
-
-    datacenter: str
-    text: str
-    service: str = ""
-    hint: str = ""
-    verdict: Verdict | None = None
-    code: str = ""
-    subject: str = ""
-    destination: str = ""
-    since: float = 0.0
-
-
-@dataclass(frozen=True)
 class Check(Generic[S_contra]):
-    """A health check: a fact that holds in a healthy federation, and a function that finds violations.
+    """A health check: a fact that holds in a healthy federation, and a function that finds problems.
 
     ``needs`` is what must be readable in every datacenter. ``codes`` are causes of ``meshkit trace`` that describe the
-    same problem more exactly. ``fill_hint`` replaces ``{kubectl}`` and ``{service}`` in ``hint``.
+    same problem more exactly. ``fill_fix`` replaces ``{kubectl}`` and ``{service}`` in ``fix``.
     """
 
     code: str
     category: str
     fact: str
-    hint: str
-    find_violations: Callable[[S_contra], Iterable[Violation]] = lambda _: ()
+    fix: str
+    detect: Callable[[S_contra], Iterable[Problem]] = lambda _: ()
     needs: Needs = "consul"
-    on_failure: Verdict = "fail"
+    severity: Severity = "error"
     codes: frozenset[str] = frozenset()
     applies: Callable[[S_contra], bool] = lambda _: True
 
 
-def create_unreadable(datacenter: str, text: str) -> Violation:
-    """Return the violation for optional data that could not be read. The check's own hint doesn't apply."""
-    return Violation(datacenter, f"{datacenter}: {text}", hint=UNREADABLE_HINT)
+def create_unreadable(datacenter: str, text: str) -> Problem:
+    """Return the problem for optional data that could not be read. The check's own fix doesn't apply."""
+    return Problem(f"{datacenter}: {text}", datacenter, fix=UNREADABLE_HINT)
 
 
 def run(state: S, checks: Sequence[Check[S]]) -> tuple[CheckResult, ...]:
     """Return the result of each check, in the order of ``checks``."""
-    return tuple(create_result(state, check, tuple(check.find_violations(state))) for check in checks)
+    return tuple(create_result(state, check, tuple(check.detect(state))) for check in checks)
 
 
-def create_result(state: S, check: Check[S], violations: Sequence[Violation]) -> CheckResult:
-    """Return the result of a check, with the verdict and the hint of its worst violation."""
-    if violations:
-        ordered = sorted(violations, key=lambda each: WORST_FIRST.index(each.verdict or check.on_failure))
+def create_result(state: S, check: Check[S], problems: Sequence[Problem]) -> CheckResult:
+    """Return the result of a check, with the verdict and the hint of its worst problem."""
+    if problems:
+        ordered = sorted(problems, key=lambda each: WORST_FIRST.index(get_verdict(check, each)))
         named = [replace(each, text=f"{each.subject}: {each.text}") if each.subject else each for each in ordered]
         return CheckResult(
             check.category,
             check=check.fact,
-            verdict=ordered[0].verdict or check.on_failure,
+            verdict=get_verdict(check, ordered[0]),
             detail=join_texts(named),
-            hint=fill_hint(ordered[0].hint or check.hint, ordered, state),
+            hint=fill_fix(ordered[0].fix or check.fix, ordered, state),
             code=check.code,
         )
     if unreadable := [dc.name for dc in state.datacenters if not _is_readable(dc, check.needs)]:
@@ -99,30 +81,37 @@ def create_result(state: S, check: Check[S], violations: Sequence[Violation]) ->
     return CheckResult(check.category, check=check.fact, verdict="pass", detail="", hint="", code=check.code)
 
 
-def join_texts(violations: Sequence[Violation]) -> str:
-    """Return the different texts of the first violations, and the number of the others."""
-    texts = list(dict.fromkeys(each.text for each in violations))
+def get_verdict(check: Check[Any], problem: Problem) -> Verdict:
+    """Return the word for a problem's severity in the result of a check."""
+    if problem.is_unreadable:
+        return "skip"
+    return "fail" if (problem.severity or check.severity) in BREAKING else "warn"
+
+
+def join_texts(problems: Sequence[Problem]) -> str:
+    """Return the different texts of the first problems, and the number of the others."""
+    texts = list(dict.fromkeys(each.text for each in problems))
     more = [f"and {len(texts) - MAX_SHOWN:,} more"] if len(texts) > MAX_SHOWN else []
     return "; ".join([*texts[:MAX_SHOWN], *more])
 
 
-def fill_hint(hint: str, violations: Sequence[Violation], state: FederationState) -> str:
-    """Replace the placeholders in a hint with the context, the namespace and the service of the first violation.
+def fill_fix(fix: str, problems: Sequence[Problem], state: FederationState) -> str:
+    """Replace the placeholders in a fix with the context, the namespace and the service of the first problem.
 
-    If no violation has a datacenter, use CONTEXT and NAMESPACE.
+    If no problem has a datacenter, use CONTEXT and NAMESPACE.
     """
-    named = (dc for violation in violations for dc in state.datacenters if dc.name == violation.datacenter)
+    named = (dc for problem in problems for dc in state.datacenters if dc.name == problem.datacenter)
     first = next(named, None)
     context, namespace = (first.context, first.namespace) if first else ("CONTEXT", "NAMESPACE")
-    service = next((violation.service for violation in violations if violation.service), "SERVICE")
-    return hints.complete(fill_placeholders(hint, context, namespace, service))
+    service = next((each.names["service"] for each in problems if each.names.get("service")), "SERVICE")
+    return hints.complete(fill_placeholders(fix, context, namespace, service))
 
 
 def fill_placeholders(
-    hint: str, context: str = "CONTEXT", namespace: str = "NAMESPACE", service: str = "SERVICE"
+    fix: str, context: str = "CONTEXT", namespace: str = "NAMESPACE", service: str = "SERVICE"
 ) -> str:
-    """Replace ``{kubectl}`` and ``{service}`` in a hint."""
-    return hint.replace("{kubectl}", kubectl(context, namespace)).replace("{service}", shlex.quote(service))
+    """Replace ``{kubectl}`` and ``{service}`` in a fix."""
+    return fix.replace("{kubectl}", kubectl(context, namespace)).replace("{service}", shlex.quote(service))
 
 
 def render_page(check: Check[Any]) -> str:
@@ -131,8 +120,8 @@ def render_page(check: Check[Any]) -> str:
         f"{check.code}: a check in category {check.category} failed",
         "",
         f"  expected: {check.fact}",
-        f"  severity: {'error' if check.on_failure == 'fail' else 'warning'}",
-        f"  fix:      {fill_placeholders(check.hint)}",
+        f"  severity: {check.severity}",
+        f"  fix:      {fill_placeholders(check.fix)}",
     ]
     return "\n".join([*lines, *([f"  causes:   {', '.join(sorted(check.codes))}"] if check.codes else [])])
 

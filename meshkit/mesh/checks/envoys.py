@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import date
 
 from meshkit.base.model.federation_state import DatacenterState, EnvoyState, FederationState
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.mesh.checks import servers
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul import envoy_versions
 from meshkit.mesh.consul.versions import parse, parse_series
 
@@ -15,7 +15,7 @@ INSTALL = "install the current images: meshkit federate"
 SUBJECTS = {"mesh gateway": "a mesh gateway", "sidecar": "the mesh probe's sidecar", "proxy": "a proxy of an exposure"}
 
 
-def _find_vulnerable(state: FederationState) -> Iterator[Violation]:
+def _find_vulnerable(state: FederationState) -> Problems:
     for dc in state.datacenters:
         for envoy in dc.envoys:
             found = envoy_versions.find_vulnerabilities(envoy.version)
@@ -26,15 +26,15 @@ def _find_vulnerable(state: FederationState) -> Iterator[Violation]:
             if len(found) > 1:
                 text += f", and {len(found) - 1} more"
             wanted = max(_choose_version(dc, envoy), envoy_versions.find_latest(fix), key=parse)
-            yield Violation(dc.name, text, hint=_format_replacement(dc, envoy, wanted))
+            yield Problem(text, dc.name, fix=_format_replacement(dc, envoy, wanted))
 
 
-def _find_unsupported(state: FederationState) -> Iterator[Violation]:
+def _find_unsupported(state: FederationState) -> Problems:
     for dc in state.datacenters:
         for envoy in dc.envoys:
             why = envoy_versions.explain_end_of_support(envoy.version, state.seen_at.date())
             if why and (hint := _find_newer_series(state, dc, envoy)):
-                yield Violation(dc.name, f"{_describe(dc, envoy)}, {why}", hint=hint)
+                yield Problem(f"{_describe(dc, envoy)}, {why}", dc.name, fix=hint)
 
 
 def _find_newer_series(state: FederationState, dc: DatacenterState, envoy: EnvoyState) -> str:
@@ -79,18 +79,18 @@ CHECKS = (
         code="envoy_vulnerable",
         category="envoy",
         fact="gateways, sidecars and proxies run an Envoy without known vulnerabilities",
-        hint=INSTALL,
-        find_violations=_find_vulnerable,
+        fix=INSTALL,
+        detect=_find_vulnerable,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
     ),
     Check(
         code="envoy_unsupported",
         category="envoy",
         fact="gateways, sidecars and proxies run a supported Envoy, or the newest that fits",
-        hint=INSTALL,
-        find_violations=_find_unsupported,
+        fix=INSTALL,
+        detect=_find_unsupported,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
     ),
 )

@@ -2,42 +2,39 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from meshkit.base.model.federation import host_port
 from meshkit.base.model.federation_state import FederationState
-from meshkit.mesh.checks.check import Check, Violation, create_unreadable
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks.check import Check, create_unreadable
 
 
-def _find_missing_address(state: FederationState) -> Iterator[Violation]:
+def _find_missing_address(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if not dc.error and not dc.gateway.address:
-            yield Violation(dc.name, f"{dc.name}: the gateway's public Service is missing or has no address")
+            yield Problem(f"{dc.name}: the gateway's public Service is missing or has no address", dc.name)
 
 
-def _find_not_ready(state: FederationState) -> Iterator[Violation]:
+def _find_not_ready(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if not dc.error and (dc.gateway.ready < dc.gateway.desired or not dc.gateway.desired):
-            yield Violation(dc.name, f"{dc.name}: {dc.gateway.ready} of {dc.gateway.desired} gateway pods are ready")
+            yield Problem(f"{dc.name}: {dc.gateway.ready} of {dc.gateway.desired} gateway pods are ready", dc.name)
 
 
-def _find_unknown(state: FederationState) -> Iterator[Violation]:
+def _find_unknown(state: FederationState) -> Problems:
     names = {dc.name for dc in state.datacenters}
     for dc in state.datacenters:
         unknown = names - dc.consul.gateways if dc.consul else set()
         if unknown:
-            yield Violation(
-                dc.name, f"{dc.name} has no addresses for the mesh gateways of {', '.join(sorted(unknown))}"
-            )
+            yield Problem(f"{dc.name} has no addresses for the mesh gateways of {', '.join(sorted(unknown))}", dc.name)
 
 
-def _find_unresolved(state: FederationState) -> Iterator[Violation]:
+def _find_unresolved(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.gateway.address and not dc.gateway.resolved:
-            yield Violation(dc.name, f"{dc.name}: can't resolve {dc.gateway.address} on this machine")
+            yield Problem(f"{dc.name}: can't resolve {dc.gateway.address} on this machine", dc.name)
 
 
-def _find_outdated_address(state: FederationState) -> Iterator[Violation]:
+def _find_outdated_address(state: FederationState) -> Problems:
     """Find datacenters for which Consul doesn't advertise the gateway's current address.
 
     Other addresses may be registered too, because old and new gateways run at the same time during a rollout.
@@ -47,30 +44,30 @@ def _find_outdated_address(state: FederationState) -> Iterator[Violation]:
         registered = dc.consul.advertised.get(dc.name, frozenset()) if dc.consul else frozenset()
         if dc.gateway.address and registered and address not in registered:
             text = f"{dc.name}: Consul advertises {', '.join(sorted(registered))}, but the current address is {address}"
-            yield Violation(dc.name, text)
+            yield Problem(text, dc.name)
 
 
-def _find_exposed(state: FederationState) -> Iterator[Violation]:
+def _find_exposed(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.gateway.exposed_at:
-            yield Violation(dc.name, f"{dc.name}: the load balancer has the public address {dc.gateway.exposed_at}")
+            yield Problem(f"{dc.name}: the load balancer has the public address {dc.gateway.exposed_at}", dc.name)
 
 
-def _find_refusals(state: FederationState) -> Iterator[Violation]:
+def _find_refusals(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if error := dc.gateway.counters_error:
             yield create_unreadable(dc.name, f"can't read the counters of the mesh gateways: {error}")
         for text in dc.gateway.refusals:
-            yield Violation(dc.name, f"{dc.name}: {text}")
+            yield Problem(f"{dc.name}: {text}", dc.name)
 
 
 EXPOSURE = Check(
     code="gateway_public",
     category="gateways",
     fact="no internal mesh gateway has a public address",
-    hint="delete the load balancer, and create an internal one with another address: {kubectl} delete service "
+    fix="delete the load balancer, and create an internal one with another address: {kubectl} delete service "
     "meshkit-mesh-gateway && meshkit federate",
-    find_violations=_find_exposed,
+    detect=_find_exposed,
     needs="cluster",
 )
 """Not in CHECKS, because waiting doesn't change the address, and it must not block the rotation of secrets."""
@@ -79,11 +76,11 @@ LIMITS = Check(
     code="gateway_limit_reached",
     category="gateways",
     fact="no mesh gateway has refused connections at one of its limits",
-    hint="run more gateways with --gateways, or raise the limit in service-defaults mesh-gateway or in the Helm value "
+    fix="run more gateways with --gateways, or raise the limit in service-defaults mesh-gateway or in the Helm value "
     "meshGateway.resources. If the limit is 1,024, update the gateways: meshkit federate",
-    find_violations=_find_refusals,
+    detect=_find_refusals,
     needs="cluster",
-    on_failure="warn",
+    severity="warning",
     codes=frozenset({"connection_limit"}),
 )
 """Not in CHECKS, because ``observe`` doesn't read the gateways' counters."""
@@ -93,36 +90,35 @@ CHECKS = (
         code="gateway_address_missing",
         category="gateways",
         fact="all mesh gateways have an address for other datacenters",
-        hint="create a missing Service with meshkit federate, or read the load balancer's events: {kubectl} describe "
+        fix="create a missing Service with meshkit federate, or read the load balancer's events: {kubectl} describe "
         "service meshkit-mesh-gateway",
-        find_violations=_find_missing_address,
+        detect=_find_missing_address,
         needs="cluster",
     ),
     Check(
         code="gateway_name_unresolved",
         category="gateways",
         fact="the DNS names of all mesh gateways can be resolved",
-        hint="create the DNS record if you set gatewayAddress. Otherwise, wait until the load balancer is active. "
+        fix="create the DNS record if you set gatewayAddress. Otherwise, wait until the load balancer is active. "
         "Show its events with: {kubectl} describe service meshkit-mesh-gateway",
-        find_violations=_find_unresolved,
+        detect=_find_unresolved,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
     ),
     Check(
         code="gateway_address_outdated",
         category="gateways",
         fact="Consul advertises the current addresses of all mesh gateways",
-        hint="register the current address: meshkit federate",
-        find_violations=_find_outdated_address,
+        fix="register the current address: meshkit federate",
+        detect=_find_outdated_address,
         codes=frozenset({"gateway_wrong_address"}),
     ),
     Check(
         code="gateway_not_ready",
         category="gateways",
         fact="all mesh gateway pods are ready",
-        hint="find out why pods are missing or not ready: "
-        "{kubectl} describe deployments,pods -l component=mesh-gateway",
-        find_violations=_find_not_ready,
+        fix="find out why pods are missing or not ready: {kubectl} describe deployments,pods -l component=mesh-gateway",
+        detect=_find_not_ready,
         needs="cluster",
         codes=frozenset({"gateway_down", "gateway_degraded"}),
     ),
@@ -130,9 +126,9 @@ CHECKS = (
         code="gateway_unknown",
         category="gateways",
         fact="all datacenters have the addresses of all mesh gateways",
-        hint="allow connections from all datacenters to the primary datacenter's gateway. "
+        fix="allow connections from all datacenters to the primary datacenter's gateway. "
         "Show the gateway's address with: meshkit status",
-        find_violations=_find_unknown,
+        detect=_find_unknown,
         codes=frozenset({"gateway_not_known"}),
     ),
 )

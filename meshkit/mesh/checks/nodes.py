@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from functools import partial
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.model.nodes import Crowding, Group, describe_lost
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks.check import Check
 
 NOUNS: dict[Group, str] = {"servers": "Consul servers", "gateways": "mesh gateways", "proxies": "proxies"}
 SERVERS: tuple[Group, ...] = ("servers",)
@@ -16,21 +17,21 @@ REPLICAS: tuple[Group, ...] = ("gateways", "proxies")
 SERVERS_FIRST = "first run at least three ready servers, so that one can move. List them: "
 
 
-def _find_lost(state: FederationState) -> Iterator[Violation]:
+def _find_lost(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.lost_nodes:
             command = f"{kubectl(dc.context)} describe node {dc.lost_nodes[0].name}"
             hint = f"start or replace the node; the mesh then recovers by itself. Check the node with: {command}"
-            yield Violation(dc.name, f"{dc.name}: {describe_lost(dc.lost_nodes)}", hint=hint)
+            yield Problem(f"{dc.name}: {describe_lost(dc.lost_nodes)}", dc.name, fix=hint)
 
 
-def _find_crowded(groups: Collection[Group], state: FederationState) -> Iterator[Violation]:
+def _find_crowded(groups: Collection[Group], state: FederationState) -> Problems:
     for dc in state.datacenters:
         for found in (each for each in dc.crowding or () if each.group in groups):
             where = f" in namespace {found.namespace}" if found.group == "proxies" else ""
             place = f"on node {found.name}" if found.domain == "node" else f"in zone {found.name}"
             text = f"{dc.name}: all {found.replicas} {NOUNS[found.group]}{where} run {place}"
-            yield Violation(dc.name, text, hint=_create_move_hint(dc, found))
+            yield Problem(text, dc.name, fix=_create_move_hint(dc, found))
 
 
 def _has_nodes(state: FederationState) -> bool:
@@ -55,8 +56,8 @@ LOST = Check(
     code="node_not_responding",
     category="nodes",
     fact="all nodes with pods of the mesh respond",
-    hint="start or replace the node; the mesh then recovers by itself. List the pods with: {kubectl} get pods -o wide",
-    find_violations=_find_lost,
+    fix="start or replace the node; the mesh then recovers by itself. List the pods with: {kubectl} get pods -o wide",
+    detect=_find_lost,
     needs="cluster",
     codes=frozenset({"node_lost"}),
 )
@@ -66,22 +67,22 @@ SPREADING = (
         code="servers_not_spread",
         category="nodes",
         fact="the Consul servers don't all share a node or a zone",
-        hint="delete one server's pod, and its claim if the volume is zonal. Find them with: "
+        fix="delete one server's pod, and its claim if the volume is zonal. Find them with: "
         "{kubectl} get pods,pvc -l component=server -o wide",
-        find_violations=partial(_find_crowded, SERVERS),
+        detect=partial(_find_crowded, SERVERS),
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
         applies=_has_nodes,
     ),
     Check(
         code="replicas_not_spread",
         category="nodes",
         fact="the mesh gateways, and the proxies of each namespace, don't all share a node or a zone",
-        hint="delete one pod, so that the scheduler places it elsewhere. Find the gateways with: "
+        fix="delete one pod, so that the scheduler places it elsewhere. Find the gateways with: "
         "{kubectl} get pods -l component=mesh-gateway -o wide",
-        find_violations=partial(_find_crowded, REPLICAS),
+        detect=partial(_find_crowded, REPLICAS),
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
         applies=_has_nodes,
     ),
 )

@@ -2,33 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from meshkit.base.model.federation_state import DatacenterState, FederationState
+from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.platforms.catalog import get_platform
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul import upgrades, versions
 
 READ_LOGS = "read the server logs: {kubectl} logs -l component=server --prefix --tail 50"
 
 
-def _find_unreachable(state: FederationState) -> Iterator[Violation]:
-    return (Violation(dc.name, dc.consul_error) for dc in state.datacenters if dc.consul_error)
+def _find_unreachable(state: FederationState) -> Problems:
+    return (Problem(dc.consul_error, dc.name) for dc in state.datacenters if dc.consul_error)
 
 
-def _find_not_ready(state: FederationState) -> Iterator[Violation]:
+def _find_not_ready(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if not dc.error and not dc.servers:
-            yield Violation(dc.name, f"{dc.name}: no Consul server is running")
+            yield Problem(f"{dc.name}: no Consul server is running", dc.name)
         for server in dc.servers:
             if not server.healthy:
-                yield Violation(dc.name, f"{dc.name}: {server.name} is not ready")
+                yield Problem(f"{dc.name}: {server.name} is not ready", dc.name)
 
 
-def _find_no_leader(state: FederationState) -> Iterator[Violation]:
+def _find_no_leader(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.consul and not dc.consul.leader:
-            yield Violation(dc.name, f"{dc.name}: the Consul servers have no leader")
+            yield Problem(f"{dc.name}: the Consul servers have no leader", dc.name)
 
 
 def has_fixed_consul(dc: DatacenterState) -> bool:
@@ -51,12 +50,12 @@ def format_upgrade(version: str) -> str:
     return f"upgrade Consul to {steps}: meshkit upgrade --consul-version {version}"
 
 
-def _find_unsupported(state: FederationState) -> Iterator[Violation]:
+def _find_unsupported(state: FederationState) -> Problems:
     for dc in state.datacenters:
         why = upgrades.explain_end_of_support(dc.consul_version, state.seen_at.date())
         if why and not has_fixed_consul(dc):
             version = find_next_version(state)
-            yield Violation(dc.name, f"{dc.name}: {why}", hint=format_upgrade(version) if version else "")
+            yield Problem(f"{dc.name}: {why}", dc.name, fix=format_upgrade(version) if version else "")
 
 
 CHECKS = (
@@ -64,16 +63,16 @@ CHECKS = (
         code="server_not_ready",
         category="servers",
         fact="all Consul servers are ready",
-        hint="find out why pods are missing or not ready: {kubectl} describe statefulsets,pods -l component=server",
-        find_violations=_find_not_ready,
+        fix="find out why pods are missing or not ready: {kubectl} describe statefulsets,pods -l component=server",
+        detect=_find_not_ready,
         needs="cluster",
     ),
     Check(
         code="server_not_responding",
         category="servers",
         fact="Consul servers respond in all datacenters",
-        hint=READ_LOGS,
-        find_violations=_find_unreachable,
+        fix=READ_LOGS,
+        detect=_find_unreachable,
         needs="cluster",
         codes=frozenset({"servers_unreachable"}),
     ),
@@ -81,16 +80,16 @@ CHECKS = (
         code="leader_missing",
         category="servers",
         fact="all datacenters have a Consul leader",
-        hint=READ_LOGS,
-        find_violations=_find_no_leader,
+        fix=READ_LOGS,
+        detect=_find_no_leader,
         codes=frozenset({"no_leader"}),
     ),
     Check(
         code="consul_unsupported",
         category="servers",
         fact="HashiCorp still supports the Consul version of each datacenter outside the lab",
-        hint=format_upgrade(upgrades.find_next_version(versions.DEFAULTS.consul)),
-        find_violations=_find_unsupported,
-        on_failure="warn",
+        fix=format_upgrade(upgrades.find_next_version(versions.DEFAULTS.consul)),
+        detect=_find_unsupported,
+        severity="warning",
     ),
 )

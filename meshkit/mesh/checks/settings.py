@@ -2,32 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from meshkit.base.model.federation_state import FederationState
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.config_entries import GATEWAY_MODE
 
 
-def _find_replication_problem(state: FederationState) -> Iterator[Violation]:
+def _find_replication_problem(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.consul and dc.consul.replication:
-            yield Violation(dc.name, f"{dc.name}: {dc.consul.replication}")
+            yield Problem(f"{dc.name}: {dc.consul.replication}", dc.name)
 
 
-def _find_wrong_gateway_mode(state: FederationState) -> Iterator[Violation]:
+def _find_wrong_gateway_mode(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.consul and dc.consul.gateway_mode != GATEWAY_MODE:
             text = (
                 f"{dc.name}: the mesh gateway mode is {dc.consul.gateway_mode or 'not set'} instead of {GATEWAY_MODE}"
             )
-            yield Violation(dc.name, text)
+            yield Problem(text, dc.name)
 
 
-def _find_no_default_deny(state: FederationState) -> Iterator[Violation]:
+def _find_no_default_deny(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.consul and not dc.consul.default_deny:
-            yield Violation(dc.name, f"{dc.name}: no intention denies connections from * to *")
+            yield Problem(f"{dc.name}: no intention denies connections from * to *", dc.name)
 
 
 CHECKS = (
@@ -35,23 +34,23 @@ CHECKS = (
         code="acl_replication_failed",
         category="settings",
         fact="ACL tokens are replicated from the primary datacenter",
-        hint="check that the primary datacenter is healthy, then restore the replication token: meshkit federate",
-        find_violations=_find_replication_problem,
+        fix="check that the primary datacenter is healthy, then restore the replication token: meshkit federate",
+        detect=_find_replication_problem,
         codes=frozenset({"replication_stopped"}),
     ),
     Check(
         code="gateway_mode_wrong",
         category="settings",
         fact="sidecars use the mesh gateway in their own datacenter",
-        hint="restore the mesh gateway mode: meshkit federate",
-        find_violations=_find_wrong_gateway_mode,
+        fix="restore the mesh gateway mode: meshkit federate",
+        detect=_find_wrong_gateway_mode,
         codes=frozenset({"gateway_mode_none"}),
     ),
     Check(
         code="default_deny_missing",
         category="settings",
         fact="requests are denied unless an intention allows them",
-        hint="restore the default intention: meshkit federate",
-        find_violations=_find_no_default_deny,
+        fix="restore the default intention: meshkit federate",
+        detect=_find_no_default_deny,
     ),
 )

@@ -2,59 +2,59 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from meshkit.base.model.federation_state import CertificateState, FederationState
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.names import CA, FUTURE_CERTS, KEEPER, SERVER_CERT
 from meshkit.mesh.pki.inspect import RENEW_BELOW
 
 NOTICE = timedelta(days=120)
 
 
-def _find_different_ca(state: FederationState) -> Iterator[Violation]:
+def _find_different_ca(state: FederationState) -> Problems:
     found = {dc.name: c.fingerprint for dc in state.datacenters for c in dc.certificates if c.name == CA}
     if len(set(found.values())) > 1:
-        yield Violation("", ", ".join(f"{name} trusts {fingerprint[:16]}" for name, fingerprint in found.items()))
+        yield Problem(", ".join(f"{name} trusts {fingerprint[:16]}" for name, fingerprint in found.items()))
 
 
-def _find_missing(state: FederationState) -> Iterator[Violation]:
+def _find_missing(state: FederationState) -> Problems:
     for dc in state.datacenters:
         missing = {CA, SERVER_CERT} - {c.name for c in dc.certificates}
         if not dc.error and missing:
-            yield Violation(dc.name, f"{dc.name}: no valid certificate in Secret {', '.join(sorted(missing))}")
+            yield Problem(f"{dc.name}: no valid certificate in Secret {', '.join(sorted(missing))}", dc.name)
 
 
-def _find_invalid(state: FederationState) -> Iterator[Violation]:
+def _find_invalid(state: FederationState) -> Problems:
     for dc in state.datacenters:
         for certificate in dc.certificates:
             for fault in certificate.faults:
-                yield Violation(dc.name, f"{dc.name}: {certificate.name}: {fault}")
+                yield Problem(f"{dc.name}: {certificate.name}: {fault}", dc.name)
 
 
-def _find_expiring(state: FederationState) -> Iterator[Violation]:
+def _find_expiring(state: FederationState) -> Problems:
     for dc in state.datacenters:
         for certificate in dc.certificates:
             now = state.seen_at + timedelta(seconds=dc.skew_s)
             if _get_share_left(certificate, now) < RENEW_BELOW:
                 text = f"{dc.name}: {certificate.name} expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC"
-                yield Violation(dc.name, text)
+                yield Problem(text, dc.name)
 
 
-def _find_stopped_renewal(state: FederationState) -> Iterator[Violation]:
+def _find_stopped_renewal(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.renewal.keeper_problem:
-            yield Violation(dc.name, f"{dc.name}: {dc.renewal.keeper_problem}")
+            yield Problem(f"{dc.name}: {dc.renewal.keeper_problem}", dc.name)
         elif dc.renewal.lacks_certificates:
             text = f"{dc.name}: Secret {FUTURE_CERTS} has no usable certificate"
-            yield Violation(dc.name, text, hint="issue them on a machine with the CA key: meshkit federate")
+            yield Problem(text, dc.name, fix="issue them on a machine with the CA key: meshkit federate")
 
 
-def _find_near_deadline(state: FederationState) -> Iterator[Violation]:
+def _find_near_deadline(state: FederationState) -> Problems:
     if (deadline := state.deadline) and timedelta() < deadline.at - state.seen_at < NOTICE:
         text = f"{deadline.subject} expires on {deadline.at:%Y-%m-%d %H:%M} UTC"
-        yield Violation("", text, hint=f"replace it: {deadline.command}")
+        yield Problem(text, fix=f"replace it: {deadline.command}")
 
 
 def _get_share_left(certificate: CertificateState, now: datetime) -> float:
@@ -66,16 +66,16 @@ CHECKS = (
         code="certificate_missing",
         category="trust",
         fact="all datacenters have a CA and a server certificate",
-        hint="restore the certificates: meshkit federate",
-        find_violations=_find_missing,
+        fix="restore the certificates: meshkit federate",
+        detect=_find_missing,
         needs="cluster",
     ),
     Check(
         code="ca_differs",
         category="trust",
         fact="all datacenters trust the same CA",
-        hint="restore the state directory from which the federation was created, then run: meshkit federate",
-        find_violations=_find_different_ca,
+        fix="restore the state directory from which the federation was created, then run: meshkit federate",
+        detect=_find_different_ca,
         needs="cluster",
         codes=frozenset({"server_ca_differs"}),
     ),
@@ -83,34 +83,34 @@ CHECKS = (
         code="certificate_invalid",
         category="trust",
         fact="all server certificates are valid and signed by the CA",
-        hint="replace the certificates: meshkit federate",
-        find_violations=_find_invalid,
+        fix="replace the certificates: meshkit federate",
+        detect=_find_invalid,
         needs="cluster",
     ),
     Check(
         code="certificate_expiring",
         category="trust",
         fact="all certificates have at least a third of their lifetime left",
-        hint="renew the CA with meshkit rotate ca, and server certificates with: meshkit federate",
-        find_violations=_find_expiring,
+        fix="renew the CA with meshkit rotate ca, and server certificates with: meshkit federate",
+        detect=_find_expiring,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
     ),
     Check(
         code="renewal_stopped",
         category="trust",
         fact="all keepers can renew the server certificates",
-        hint=f"restore the keeper with meshkit federate, or find the cause: {{kubectl}} logs deploy/{KEEPER}",
-        find_violations=_find_stopped_renewal,
+        fix=f"restore the keeper with meshkit federate, or find the cause: {{kubectl}} logs deploy/{KEEPER}",
+        detect=_find_stopped_renewal,
         needs="cluster",
-        on_failure="warn",
+        severity="warning",
     ),
     Check(
         code="deadline_near",
         category="trust",
         fact=f"no certificate needs a command in the next {NOTICE.days} days",
-        hint="find the certificate and its command: meshkit status",
-        find_violations=_find_near_deadline,
-        on_failure="warn",
+        fix="find the certificate and its command: meshkit status",
+        detect=_find_near_deadline,
+        severity="warning",
     ),
 )

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from meshkit.base.model.federation_state import FederationState
-from meshkit.mesh.checks.check import Check, Violation
+from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.names import probe_service
 
 CODES = frozenset({"wan_member_failed", "servers_apart"})
@@ -29,20 +28,20 @@ def find_missing_members(state: FederationState) -> dict[str, list[str]]:
     return {name: members for name, members in missing.items() if members}
 
 
-def _find_failed_members(state: FederationState) -> Iterator[Violation]:
+def _find_failed_members(state: FederationState) -> Problems:
     expected = _list_members(state)
     missing = find_missing_members(state)
     for dc in state.datacenters:
         if dc.consul:
             if dc.name in missing:
-                yield Violation(dc.name, f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}")
+                yield Problem(f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}", dc.name)
             for name, status in dc.consul.wan.items():
                 if name in expected and status != "alive":
                     hint = _create_hint(state, dc.name, name.rpartition(".")[2])
-                    yield Violation(dc.name, f"{dc.name} marks {name} as {status}", hint=hint)
+                    yield Problem(f"{dc.name} marks {name} as {status}", dc.name, fix=hint)
 
 
-def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
+def _find_old_addresses(state: FederationState) -> Problems:
     """Find servers whose new address other datacenters don't use yet.
 
     Serf rejects a replaced server's new address until Serf has marked the server as failed. This usually takes half a
@@ -59,13 +58,13 @@ def _find_old_addresses(state: FederationState) -> Iterator[Violation]:
             for name, address in sorted(current.items()):
                 if known.get(name, address) != address:
                     text = f"{other.name} has the old address {known[name]} of {name}, which is now at {address}"
-                    yield Violation(other.name, text)
+                    yield Problem(text, other.name)
 
 
-def _find_broken_links(state: FederationState) -> Iterator[Violation]:
+def _find_broken_links(state: FederationState) -> Problems:
     for link in (each for each in state.links if each.is_known and not each.healthy):
         text = f"{link.source} to {link.target}: {link.reason}"
-        yield Violation(link.source, text, hint=_create_hint(state, link.source, link.target))
+        yield Problem(text, link.source, fix=_create_hint(state, link.source, link.target))
 
 
 def _create_hint(state: FederationState, *datacenters: str) -> str:
@@ -73,32 +72,32 @@ def _create_hint(state: FederationState, *datacenters: str) -> str:
     return AFTER_NODE_LOSS if any(dc.lost_nodes for dc in state.datacenters if dc.name in datacenters) else ""
 
 
-def _find_missing_services(state: FederationState) -> Iterator[Violation]:
+def _find_missing_services(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if not dc.consul:
             continue
         for other, services in dc.consul.catalogs.items():
             if probe_service(other) not in services:
                 text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
-                yield Violation(other, text, hint=_create_hint(state, dc.name, other))
+                yield Problem(text, other, fix=_create_hint(state, dc.name, other))
 
 
 ADDRESSES = Check(
     code="server_address_outdated",
     category="wan",
     fact="all datacenters have the current addresses of all Consul servers",
-    hint="wait 3 minutes. If the warning remains, ignore it, "
+    fix="wait 3 minutes. If the warning remains, ignore it, "
     "because requests use only the addresses of the mesh gateways",
-    find_violations=_find_old_addresses,
-    on_failure="warn",
+    detect=_find_old_addresses,
+    severity="warning",
 )
 CHECKS = (
     Check(
         code="wan_member_not_alive",
         category="wan",
         fact="all datacenters report all Consul servers as alive",
-        hint=ALLOW_GATEWAYS,
-        find_violations=_find_failed_members,
+        fix=ALLOW_GATEWAYS,
+        detect=_find_failed_members,
         codes=CODES,
     ),
     ADDRESSES,
@@ -106,16 +105,16 @@ CHECKS = (
         code="remote_server_unhealthy",
         category="wan",
         fact="each datacenter reaches the Consul servers of all other datacenters",
-        hint=ALLOW_GATEWAYS,
-        find_violations=_find_broken_links,
+        fix=ALLOW_GATEWAYS,
+        detect=_find_broken_links,
         codes=CODES,
     ),
     Check(
         code="remote_service_missing",
         category="wan",
         fact="each datacenter finds the services of other datacenters in Consul",
-        hint="first fix the connection if datacenters don't reach each other. Then read the log of the container that "
+        fix="first fix the connection if datacenters don't reach each other. Then read the log of the container that "
         "registers the probe: {kubectl} logs -l app=mesh-probe,release=mesh-probe -c register --tail 50",
-        find_violations=_find_missing_services,
+        detect=_find_missing_services,
     ),
 )

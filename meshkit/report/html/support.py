@@ -6,13 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
 from meshkit.diagnosis.support.document import Bundle, File
+from meshkit.mesh.checks.check import WORST_FIRST
 from meshkit.report import checks, trace
 from meshkit.report.formatting import count, format_period
 from meshkit.report.html.components import badge, bullets, facts, finding, findings, section
 from meshkit.report.html.markup import Markup, tag
 from meshkit.report.html.page import render_page
-
-MOST_SEVERE_FIRST = ("fail", "skip", "warn")
 
 
 def create_index(bundle: Bundle, files: Sequence[File], redacted: Mapping[str, int]) -> str:
@@ -57,7 +56,7 @@ def _problems(bundle: Bundle) -> Iterator[Markup]:
                 yield finding("?", f"could not check {name}", why)
         return
     results = bundle.state.checks if bundle.state else ()
-    for verdict in MOST_SEVERE_FIRST:
+    for verdict in WORST_FIRST:
         for result in results:
             if result.verdict == verdict:
                 yield finding(checks.SIGNS[verdict], result.check, result.detail, result.hint)

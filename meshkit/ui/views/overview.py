@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from statistics import median
 
-from meshkit.base.model.federation_state import Problem
+from meshkit.base.model.federation_state import ListedProblem
 from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import SHOWN, facts, section, sign
@@ -115,7 +115,7 @@ def _describe_next_expiry(seen: Overview) -> str:
     return f"ends in {format_period(left_s)}" if left_s > 0 else "expired"
 
 
-def _line(seen: Overview, found: Problem) -> Markup:
+def _line(seen: Overview, found: ListedProblem) -> Markup:
     text = found.text.partition(";")[0]
     link = get_link(found, seen.clusters)
     subject = tag("a", found.subject, href=link) if link else tag("b", found.subject)

@@ -6,14 +6,14 @@ import re
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from meshkit.base.model.federation_state import Problem, Severity
+from meshkit.base.model.federation_state import ListedProblem, ListedSeverity
 from meshkit.base.process import hints
 from meshkit.report.formatting import format_period
 from meshkit.report.html.components import sign
 from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.ui.jobs import Job
 
-SIGNS: dict[Severity, str] = {"error": "✘", "unknown": "?", "warning": "!"}
+SIGNS: dict[ListedSeverity, str] = {"error": "✘", "unknown": "?", "warning": "!"}
 COMMAND = re.compile(r"(.*[:,] )?((?:meshkit|kubectl|helm|aws|az|gcloud|oc|kubelogin) .*)", re.DOTALL)
 
 
@@ -50,12 +50,12 @@ def action(text: str, path: str, *, key: str = "", primary: bool = False, **body
     return tag("button", text, type="button", data_action="post", data_post=path, data_key=key, class_=kind, **values)
 
 
-def problem_list(found: Sequence[Problem], now: float, clusters: Collection[str] = ()) -> Markup | None:
+def problem_list(found: Sequence[ListedProblem], now: float, clusters: Collection[str] = ()) -> Markup | None:
     """Return a list of the problems, or None if there are none. Problems in ``clusters`` have a link."""
     return tag("ul", [_problem(each, now, clusters) for each in found], class_="card problems") if found else None
 
 
-def get_link(problem: Problem, clusters: Collection[str]) -> str:
+def get_link(problem: ListedProblem, clusters: Collection[str]) -> str:
     """Return the path of the view about a problem, or an empty string."""
     if problem.datacenter not in clusters:
         return ""
@@ -65,7 +65,7 @@ def get_link(problem: Problem, clusters: Collection[str]) -> str:
     return by_category.get(problem.category, f"/cluster/{problem.datacenter}")
 
 
-def _problem(found: Problem, now: float, clusters: Collection[str]) -> Markup:
+def _problem(found: ListedProblem, now: float, clusters: Collection[str]) -> Markup:
     since = f"since {clock(found.since)}, {format_period(max(now - found.since, 1))}" if found.since else ""
     text = tag("div", tag("span", found.text), tag("small", since) if since else None, fix(found.fix))
     link = tag("a", "Look", href=path, class_="button") if (path := get_link(found, clusters)) else None

@@ -19,6 +19,7 @@ from meshkit.base.model.federation_state import (
     ServiceFailover,
 )
 from meshkit.base.model.nodes import Crowding, LostNode
+from meshkit.base.model.problems import Problem
 from meshkit.base.model.renewal import Deadline, RenewalState
 from meshkit.diagnosis.health.gateway_limits import Refusals
 from meshkit.diagnosis.health.gateway_limits import add as add_refusals
@@ -291,12 +292,12 @@ LOOK = check.Check("x", "x", "x", "{kubectl} get pods", lambda _: [])
         pytest.param([""], "prod", "kubectl --context CONTEXT -n NAMESPACE get pods", id="none in particular"),
     ],
 )
-def test_hint_contains_context_of_first_violation(
+def test_hint_contains_context_of_first_problem(
     healthy: FederationState, named: list[str], context: str, hint: str
 ) -> None:
     state = with_eks(healthy, context=context, namespace="mesh")
-    findings = [check.Violation(name, "broken") for name in named]
-    (result,) = check.run(state, [replace(LOOK, find_violations=lambda _: findings)])
+    findings = [Problem("broken", name) for name in named]
+    (result,) = check.run(state, [replace(LOOK, detect=lambda _: findings)])
     assert result.hint == hint
 
 

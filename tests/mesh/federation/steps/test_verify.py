@@ -16,8 +16,8 @@ from fakes.workloads import Rollout
 from meshkit.base.errors import DeadlineError, MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation_state import FederationState
+from meshkit.base.model.problems import Problem
 from meshkit.mesh.checks import wan
-from meshkit.mesh.checks.check import Violation
 from meshkit.mesh.federation import mesh_request
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.steps import verify
@@ -62,10 +62,10 @@ def set_uptime(cluster: FakeCluster, uptime_s: float) -> None:
 def outdated(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> FakeFederation:
     """Return a federation in which aks has a new server, and never accepts the address of the server in eks."""
 
-    def find_violations(state: FederationState) -> list[Violation]:
-        return [Violation("aks", f"aks has the old address of {each.name}") for each in state.datacenters[1].servers]
+    def detect(state: FederationState) -> list[Problem]:
+        return [Problem(f"aks has the old address of {each.name}", "aks") for each in state.datacenters[1].servers]
 
-    monkeypatch.setattr(wan, "ADDRESSES", replace(wan.ADDRESSES, find_violations=find_violations))
+    monkeypatch.setattr(wan, "ADDRESSES", replace(wan.ADDRESSES, detect=detect))
     set_uptime(mesh.clusters["aks"], 0)
     return mesh
 
