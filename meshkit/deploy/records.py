@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field, replace
 from datetime import datetime
 from typing import Literal
+
+from pydantic import TypeAdapter
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import MANAGED, kubectl
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.lazy_values import Once
 
 LABEL = "meshkit.dev/release"
 PREFIX = "meshkit-deploy-"
@@ -100,6 +101,9 @@ class Record:
         return replace(self, entries=(*entries, entry))
 
 
+_JSON = TypeAdapter(Record)
+
+
 def read(kube: Kube, namespace: str, name: str) -> Record:
     """Return a release's record, which is empty if meshkit has not deployed the release here."""
     found = kube.get(Record(name, namespace).ref)
@@ -136,21 +140,12 @@ def get_last_deploy(record: Record) -> str:
     return max((each.started for each in record.entries if each.action == "deploy"), default="")
 
 
-@Once
-def _load_parser() -> Callable[[str], Record]:
-    """Return the parser of records. ``status`` looks for records in every cluster, and often finds none."""
-    from pydantic import TypeAdapter  # noqa: PLC0415 - for a fast start
-
-    return TypeAdapter(Record).validate_json
-
-
 def _parse(kube: Kube, found: Manifest) -> Record:
     formats.DEPLOYMENTS.check_object(found, "ConfigMap", kube.context)
     name = found["metadata"]["name"]
     namespace = found["metadata"]["namespace"]
-    parse = _load_parser()
     try:
-        record = parse(found["data"][KEY])
+        record = _JSON.validate_json(found["data"][KEY])
         for each in record.entries:
             datetime.fromisoformat(each.started)
     except (KeyError, ValueError):

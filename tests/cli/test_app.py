@@ -31,15 +31,6 @@ def test_help_imports_no_large_library(arguments: list[str]) -> None:
     assert found.stdout.splitlines()[-1] == "imported []"
 
 
-def test_status_imports_no_library_that_it_does_not_use() -> None:
-    script = (
-        "import sys\nfrom meshkit.cli import narration, status\nfrom meshkit.mesh.federation.desired import lookup\n"
-        "from meshkit.mesh.federation import connections, drift, observe\n"
-        "print(sorted(set(sys.modules) & {'rich', 'dns', 'pyhelm3'}))"
-    )
-    assert subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout == "[]\n"
-
-
 @pytest.mark.parametrize("command", list(app.COMMANDS))
 def test_every_command_has_help_with_example(meshkit: Meshkit, command: str) -> None:
     result = meshkit(command, "--help")

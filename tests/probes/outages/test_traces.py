@@ -5,7 +5,7 @@ import pytest
 from meshkit.api import trace_outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.diagnosis.trace.result import Diagnosis
-from meshkit.probes.control import agent_reader, sources
+from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 from probes.outages.simulation import START, Fault, Simulation, target
 
@@ -23,7 +23,7 @@ def test_only_outages_of_traced_address_count(monkeypatch, address, count):
     records = Simulation([target("web")], Fault(20)).run(60).records
     page = {"records": records.as_json(), "recorded_since": START, "unreadable": {}}
     page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}}
-    monkeypatch.setattr(sources, "read_page", lambda *_: page)
+    monkeypatch.setattr(agent_reader, "read_page", lambda *_: page)
 
     found = trace_outages.add_for_address(None, HEALTHY, "aks", address)
 
@@ -34,7 +34,7 @@ def test_silent_agent_is_named(monkeypatch):
     def fail(*_):
         raise UnreachableError("no response")
 
-    monkeypatch.setattr(sources, "read_page", fail)
+    monkeypatch.setattr(agent_reader, "read_page", fail)
 
     found = trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
 
