@@ -20,9 +20,6 @@ if TYPE_CHECKING:
 
     from meshkit.api.results import ExposedService, NamespaceProxies, Result
 
-IN_TABLE = frozenset({"exposure_not_isolated", "exposure_drained", "application_no_pods"})
-"""The warnings that a column of the list already shows."""
-
 app = App(cls=DefaultGroup)
 Callers = Annotated[
     list[str],
@@ -185,7 +182,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
 
     Example: meshkit expose list --output json
     """
-    from meshkit.report import status
+    from meshkit.report import exposure_problems, status
 
     found = federation.mesh().exposures()
     if output == "json":
@@ -198,11 +195,8 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
         names = [name for each in found for name in {each.name, each.hostname}]
         rows = [_create_row(each, is_ambiguous=names.count(each.hostname) > 1) for each in found]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
-        problems = [problem for each in found for problem in each.problems]
-        errors = [each for each in problems if each.severity != "warning"]
-        warnings = [each for each in problems if each.severity == "warning" and each.code not in IN_TABLE]
-        if errors or warnings:
-            console.print_text("\n".join(status.describe_problems([*errors, *warnings])))
+        if problems := exposure_problems.select([problem for each in found for problem in each.problems]):
+            console.print_text("\n".join(status.describe_problems(problems)))
 
 
 def _create_row(exposed: ExposedService, *, is_ambiguous: bool) -> tuple[str, ...]:
