@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.base.errors import UnreachableError
-from meshkit.cli import console
+from meshkit.cli import console, exit_codes
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output
 
@@ -71,10 +70,8 @@ def certificates(
     _print(found, now, output)
     for error in errors:
         console.print_error(error)
-    if errors:
-        raise typer.Exit(UnreachableError.exit_code)
-    if limit_s is not None and any(each.expires_within(limit_s, now) for each in found):
-        raise typer.Exit(1)
+    is_expiring = limit_s is not None and any(each.expires_within(limit_s, now) for each in found)
+    exit_codes.exit_unless_healthy(has_failed=is_expiring, is_unreachable=bool(errors))
 
 
 def _print(found: Sequence[Certificate], now: datetime, output: str) -> None:

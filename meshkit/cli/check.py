@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from meshkit.base.compatibility.documents import add_old_fields
-from meshkit.base.errors import UnreachableError, UsageError
-from meshkit.cli import console
+from meshkit.base.errors import UsageError
+from meshkit.cli import console, exit_codes
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.trace.issues import DoctorReport
 
 app = App()
-UNREACHABLE = frozenset({"api_server_unreachable", "cluster_unreachable"})
 
 
 @app.command()
@@ -32,8 +31,8 @@ def check(
 ) -> None:
     """Run health checks on the federation. The command changes nothing.
 
-    The exit code is 1 if a check fails, and 3 if a cluster or server is unreachable. Warnings don't change the exit
-    code.
+    The exit code is 3 if a cluster or server is unreachable. Otherwise, it is 1 if a check fails, or else 3 if other
+    data can't be read. Warnings don't change the exit code.
 
     \b
     Examples:
@@ -54,11 +53,7 @@ def check(
         console.print_json(report.as_json(results))
     else:
         console.print_text(report.as_junit(results) if output == "junit" else report.as_text(results))
-    verdicts = {result.verdict for result in results}
-    if "skip" in verdicts:
-        raise typer.Exit(UnreachableError.exit_code)
-    if "fail" in verdicts:
-        raise typer.Exit(1)
+    exit_codes.exit_unless_passed(results)
 
 
 def _show_deep(found: DoctorReport, output: str) -> None:
@@ -68,7 +63,8 @@ def _show_deep(found: DoctorReport, output: str) -> None:
         console.print_json(add_old_fields("check --deep", report.as_json(found)))
     else:
         console.print_text(report.as_text(found))
-    if UNREACHABLE & {issue.code for issue in found.issues}:
-        raise typer.Exit(UnreachableError.exit_code)
-    if not found.healthy:
-        raise typer.Exit(1 if found.errors else UnreachableError.exit_code)
+    exit_codes.exit_unless_healthy(
+        has_failed=bool(found.errors),
+        is_unreachable=any(issue.code in exit_codes.UNREACHABLE for issue in found.issues),
+        is_incomplete=not found.is_complete,
+    )

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.base.errors import UnreachableError, UsageError
-from meshkit.cli import console, terminal
+from meshkit.base.errors import UsageError
+from meshkit.cli import console, exit_codes, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output, Tags
 
@@ -54,8 +54,8 @@ class Clusters(ExistingFederation):
 def status(*, clusters: Clusters, output: Output = "table") -> None:
     """Show the datacenters and their links, and all problems of the mesh, its exposures and scheduled probes.
 
-    The verdict is the same as that of meshkit check. The exit code is 1 if something is unhealthy, and 3 if a cluster
-    is unreachable or other data can't be read.
+    The verdict and the exit code are the same as those of meshkit check. The exit code is 3 if a cluster or server is
+    unreachable. Otherwise, it is 1 if something is unhealthy, or else 3 if other data can't be read.
 
     \b
     Examples:
@@ -73,8 +73,4 @@ def status(*, clusters: Clusters, output: Output = "table") -> None:
         for table in report.as_tables(state):
             console.print_table(*table)
         console.print_text("\n".join(report.remarks(state)))
-    if any(dc.error for dc in state.datacenters):
-        raise typer.Exit(UnreachableError.exit_code)
-    if not state.healthy:
-        has_failed = any(each.verdict == "fail" for each in state.checks)
-        raise typer.Exit(1 if has_failed else UnreachableError.exit_code)
+    exit_codes.exit_unless_passed(state.checks)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from meshkit.base.compatibility.documents import add_old_fields
-from meshkit.base.errors import MeshkitError, UnreachableError
-from meshkit.cli import completion, console, terminal
+from meshkit.base.errors import MeshkitError
+from meshkit.cli import completion, console, exit_codes, terminal
 from meshkit.cli.command import App, Command
 from meshkit.cli.options import ExistingFederation, Yes
 
@@ -187,10 +187,11 @@ def trace(
         caller = replace(user, confirm=partial(_confirm, yes=yes))
         diagnosis = plain_traces.trace_any(caller, source, destination, federation.choice, options, by_name=by_name)
     _print(diagnosis, output)
-    if diagnosis.cause and diagnosis.cause.code == "cluster_unreachable":
-        raise typer.Exit(UnreachableError.exit_code)
-    if diagnosis.verdict in ("broken", "unknown") or (options.watch_s and diagnosis.verdict == "degraded"):
-        raise typer.Exit(1)
+    exit_codes.exit_unless_healthy(
+        has_failed=diagnosis.verdict in ("broken", "unknown")
+        or bool(options.watch_s and diagnosis.verdict == "degraded"),
+        is_unreachable=diagnosis.cause is not None and diagnosis.cause.code == exit_codes.CLUSTER_UNREACHABLE,
+    )
 
 
 def _confirm(question: str, *, yes: bool) -> None:

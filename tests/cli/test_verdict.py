@@ -45,7 +45,7 @@ def read_page(world):
 
 
 def read_verdicts(shop, world, tmp_path):
-    """Return the verdict and the codes of the problems, after checking that all views have the same."""
+    """Return the exit code and the codes of the problems, after checking that all views have the same."""
     status = shop.run("status -o json", None)
     bundle = read_archive(shop.run(f"support-bundle --write {tmp_path}/bundle.tar.gz", None))
     state = Fleet().mesh().status()
@@ -53,8 +53,9 @@ def read_verdicts(shop, world, tmp_path):
     codes = [each.code for each in state.problems]
     assert [[each["code"] for each in found["problems"]] for found in documents] == [codes] * len(documents)
     verdicts = {found["healthy"] for found in documents} | {state.healthy, Fleet().mesh().check().healthy}
-    assert verdicts | {status.code == 0, shop.run("check", None).code == 0} == {state.healthy}
-    return state.healthy, codes
+    assert verdicts == {status.code == 0}
+    assert shop.run("check", None).code == status.code
+    return status.code, codes
 
 
 def set_schedule(cluster, *rows, **keys):
@@ -90,7 +91,7 @@ EXPOSURE_FAULTS = {
 
 def test_healthy_verdict_says_what_was_examined(shop, world, tmp_path):
     set_schedule(shop.aks, create_row(failing=0))
-    assert read_verdicts(shop, world, tmp_path)[0]
+    assert read_verdicts(shop, world, tmp_path)[0] == 0
     lines = shop.run("status").out.splitlines()
     assert lines[-2:] == ["examined 2 datacenters, 1 exposure and 1 scheduled probe", "federation mesh is healthy"]
 
@@ -98,8 +99,8 @@ def test_healthy_verdict_says_what_was_examined(shop, world, tmp_path):
 @pytest.mark.parametrize("code", EXPOSURE_FAULTS)
 def test_all_views_report_broken_exposure(shop, world, tmp_path, code):
     EXPOSURE_FAULTS[code](shop)
-    is_healthy, codes = read_verdicts(shop, world, tmp_path)
-    assert (is_healthy, codes[0]) == (False, code)
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert (exit_code, codes[0]) == (1, code)
     (listed,) = json.loads(shop.run("expose list -o json").out)
     assert listed["problems"][0]["code"] == code
     assert listed["states"]["eks"] != "ready"
@@ -111,18 +112,33 @@ def test_all_views_report_broken_exposure(shop, world, tmp_path, code):
 
 def test_few_failed_requests_are_a_warning(shop, world, tmp_path):
     set_outcomes(shop, failed=5)
-    is_healthy, codes = read_verdicts(shop, world, tmp_path)
-    assert is_healthy
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert exit_code == 0
     assert "requests_failing" in codes
 
 
 def test_unreadable_proxies_are_unknown(shop, world, tmp_path):
     shop.aks.proxies = lambda *_: (200, "{}")
-    assert not read_verdicts(shop, world, tmp_path)[0]
+    assert read_verdicts(shop, world, tmp_path)[0] == 3
     index = read_archive(shop.run(f"support-bundle --write {tmp_path}/unknown.tar.gz", None))["index.html"]
     assert "could not check aks: pod meshkit-proxy" in index
     assert "a part of the state is unknown" in shop.run("status", 3).out
     assert json.loads(shop.run("expose list -o json").out)[0]["states"] == {"eks": "unknown"}
+
+
+def test_unreadable_schedule_does_not_hide_broken_exposure(shop, world, tmp_path):
+    EXPOSURE_FAULTS["import_missing"](shop)
+    set_schedule(shop.aks, rows=None)
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert (exit_code, codes[:2]) == (1, ["import_missing", "scheduled_probes_failing"])
+    assert shop.run("check --deep", None).code == 1
+
+
+@pytest.mark.parametrize("command", ["status", "check", "check --deep"])
+def test_unreachable_servers_decide_exit_code(shop, command):
+    EXPOSURE_FAULTS["import_missing"](shop)
+    shop.eks.remove(Ref("StatefulSet", "consul-server", "consul"))
+    assert shop.run(command, None).code == 3
 
 
 def test_exposures_in_datacenters_without_context_are_unknown(shop, world):
@@ -155,20 +171,19 @@ UNMET = dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "text
 
 
 @pytest.mark.parametrize(
-    ("page", "code"),
+    ("page", "expected"),
     [
-        ({"rows": [create_row(failing=1)]}, ""),
-        ({"rows": [create_row(failing=2)]}, "scheduled_probes_failing"),
-        ({"rows": [create_row(failing=2)], "tolerated": [["web.shop", "web.shop", "web"]]}, ""),
-        ({"unmet": [UNMET]}, "scheduled_expectation_unmet"),
-        ({"rows": None}, "scheduled_probes_failing"),
+        ({"rows": [create_row(failing=1)]}, (0, [])),
+        ({"rows": [create_row(failing=2)]}, (1, ["scheduled_probes_failing"])),
+        ({"rows": [create_row(failing=2)], "tolerated": [["web.shop", "web.shop", "web"]]}, (0, [])),
+        ({"unmet": [UNMET]}, (1, ["scheduled_expectation_unmet"])),
+        ({"rows": None}, (3, ["scheduled_probes_failing"])),
     ],
 )
-def test_all_views_report_scheduled_probes(shop, world, tmp_path, page, code):
+def test_all_views_report_scheduled_probes(shop, world, tmp_path, page, expected):
     set_schedule(shop.aks, **page)
-    is_healthy, codes = read_verdicts(shop, world, tmp_path)
-    assert is_healthy == (not code)
-    assert [each for each in codes if each.startswith("scheduled")] == ([code] if code else [])
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert (exit_code, [each for each in codes if each.startswith("scheduled")]) == expected
 
 
 def test_cron_job_without_results_is_a_warning(shop):
@@ -186,8 +201,8 @@ def test_reasons_of_probes_are_explained(meshkit):
 def test_new_check_appears_in_all_views(shop, world, tmp_path, monkeypatch):
     new = Check("new", "clusters", "a fact holds", "repair it", lambda _: [Problem("the fact is wrong", "aks")])
     monkeypatch.setattr(catalog, "CHECKS", (*catalog.CHECKS, new))
-    is_healthy, codes = read_verdicts(shop, world, tmp_path)
-    assert (is_healthy, codes[0]) == (False, "new")
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert (exit_code, codes[0]) == (1, "new")
 
 
 def test_status_without_mesh_reports_failing_probe(shop, world, tmp_path):

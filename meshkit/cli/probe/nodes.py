@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from meshkit.base.errors import UnreachableError
-from meshkit.cli import console
+from meshkit.cli import console, exit_codes
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.probe.options import Form, ReportOptions
 from meshkit.cli.probe.plain import AgentOptions
@@ -50,10 +49,9 @@ def show(outcome: NodeReport, report: ReportOptions, *, details: bool = False) -
         for line in nodes.list_remarks(outcome):
             if line.startswith(("✘", "?")):
                 console.say(line)
-    if outcome.has_failures and not outcome.missing:
-        raise typer.Exit(1)
-    if not outcome.is_complete:
-        raise typer.Exit(UnreachableError.exit_code)
+    exit_codes.exit_unless_healthy(
+        has_failed=outcome.has_failures, is_unreachable=bool(outcome.missing), is_incomplete=not outcome.is_complete
+    )
 
 
 def _render(outcome: NodeReport, form: Form, *, details: bool) -> str:

@@ -12,8 +12,8 @@ from pathlib import Path
 import typer
 
 from meshkit.base.compatibility.documents import add_old_fields
-from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
-from meshkit.cli import console
+from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.cli import console, exit_codes
 from meshkit.cli.probe.options import Form
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report import formatting
@@ -35,10 +35,7 @@ def show(outcome: ProbeReport, form: Form, file: Path | None, *, matrix: bool = 
     write(render(outcome, form, matrix=matrix, details=details), file)
     if form != "table" or file is not None:
         _print_problems(outcome)
-    if outcome.missing:
-        raise typer.Exit(UnreachableError.exit_code)
-    if not outcome.succeeded:
-        raise typer.Exit(1)
+    exit_codes.exit_unless_healthy(has_failed=not outcome.succeeded, is_unreachable=bool(outcome.missing))
 
 
 def write(text: str, file: Path | None) -> None:

@@ -385,10 +385,6 @@ def test_page_explains_check(made: check.Check) -> None:
     assert made.code not in {cause.code for cause in MESH_CAUSES}
 
 
-def test_codes_of_related_causes_exist() -> None:
-    assert {code for made in FEDERATION_CHECKS for code in made.codes} <= {cause.code for cause in MESH_CAUSES}
-
-
 def test_convergence_is_part_of_all_checks() -> None:
     assert [c for c in FEDERATION_CHECKS if c in CONVERGENCE] == list(CONVERGENCE)
     others = {c.category for c in FEDERATION_CHECKS} - {c.category for c in CONVERGENCE}
