@@ -6,10 +6,10 @@ from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
+from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.services.expose.flows import Flow
 from meshkit.services.expose.pod.names import DRAINED, READY
 
-MAX_ERROR_SHARE = 0.01
 REQUEST_BYTES = 1000
 """The bytes that each request or connection adds to a flow's traffic, so that many tiny requests count as busy."""
 
@@ -46,7 +46,7 @@ def sort_flows(flows: Sequence[Flow], ranks: Mapping[Key, Rank]) -> list[Flow]:
 
 def is_failing(flow: Flow) -> bool:
     """Return whether over 1% of the requests failed. Errors without any new request or connection count as 100%."""
-    return (flow.window.error_share or 0) > MAX_ERROR_SHARE
+    return (flow.window.error_share or 0) > MAX_LOSS
 
 
 def _choose_group(flow: Flow, *, is_served: bool) -> Group:

@@ -8,7 +8,8 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from statistics import median
 
-from meshkit.diagnosis.health.paths import MAX_LOSS, MIN_LOST, Path
+from meshkit.base.model import thresholds
+from meshkit.diagnosis.health.paths import Path
 from meshkit.diagnosis.trace.exposed.summary import BROKEN, ExposureSummary
 from meshkit.services.expose.flows import Flow, add_flows, complete_flows
 from meshkit.services.expose.pod.names import DENIED, DRAINED, READY, UNREACHABLE
@@ -68,7 +69,7 @@ def is_busy(flow: Flow) -> bool:
 
 def has_errors(flow: Flow) -> bool:
     """Return whether more than single requests fail."""
-    return flow.window.errors >= MIN_LOST and (flow.window.error_share or 0) > MAX_LOSS
+    return thresholds.is_lossy(flow.window.errors, flow.window.requests)
 
 
 def find_flows(clusters: Mapping[str, Cluster], now: float) -> tuple[Flow, ...]:

@@ -9,6 +9,20 @@ MIN_LOST = 2
 """A single loss can be chance, however few were sent."""
 HEAVY_LOSS = 0.1
 """The share of lost packets that can make a small request fail, because TCP does not resend packets fast enough."""
+OUTAGE_LOST = 4
+OUTAGE_GAP = 20
+"""An outage sends a notification, so it needs more losses, with at most this many good probes between any two."""
+
+# Scheduled probes are slow if they exceed their usual latency by a share, and by a margin for the measurement's noise.
+SLOW_SHARE = 0.5
+MEDIAN_MARGIN_S = 0.005
+"""The margin for the median of several probes, which ignores outliers."""
+KERNEL_MARGIN_S = 0.02
+"""The margin for one round trip that the kernel has measured."""
+PROCESS_MARGIN_S = 0.1
+"""The margin for any other single probe, which includes the delays in busy processes."""
+SLOW_DEVIATIONS = 4
+"""The margin for a single probe is at least this many mean deviations, as in RFC 6298."""
 
 # A trace doesn't know a path's usual latency, so its limits are absolute.
 SLOW_RESPONSE_S = 1.0
@@ -22,3 +36,8 @@ SLOW_ROUND_TRIP_S = 0.4
 def is_lossy(lost: float, sent: float) -> bool:
     """Return whether a path loses more than a healthy one."""
     return lost >= MIN_LOST and lost > MAX_LOSS * sent
+
+
+def get_slow_limit_s(usual_s: float, margin_s: float) -> float:
+    """Return the latency above which a path with this usual latency is slow."""
+    return usual_s + max(SLOW_SHARE * usual_s, margin_s)

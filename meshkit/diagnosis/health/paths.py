@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from meshkit.base.errors import NotFoundError, UnreachableError
+from meshkit.base.model import thresholds
 from meshkit.probes.control.agent_reader import UNPARSABLE
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.evaluation.summary import Summary
@@ -19,14 +20,6 @@ WORKING: tuple[State, ...] = ("ok", "slow", "lossy")
 
 MIN_FAILURES = 2
 """A path is down after this many consecutive failures, counted over all layers."""
-
-
-MAX_LOSS = 0.01
-MIN_LOST = 2
-
-# A path is slow if its latency exceeds the usual latency by this factor and by this many seconds.
-SLOW_RATIO = 1.5
-SLOW_S = 0.005
 
 
 @dataclass(frozen=True)
@@ -49,7 +42,7 @@ class Measurement:
     @property
     def is_lossy(self) -> bool:
         """Return whether more than single probes fail."""
-        return self.loss > MAX_LOSS and self.failed >= MIN_LOST
+        return thresholds.is_lossy(self.failed, self.sent)
 
 
 @dataclass(frozen=True)
@@ -186,6 +179,6 @@ def _evaluate(path: Path, layers: Mapping[str, Measurement]) -> Path:
     name, lossy = max(measured, key=lambda each: each[1].loss)
     if lossy.is_lossy:
         return replace(path, state="lossy", layer=name, loss=lossy.loss)
-    if path.median_s and path.usual_s and path.median_s > max(SLOW_RATIO * path.usual_s, path.usual_s + SLOW_S):
+    if path.usual_s and (path.median_s or 0) > thresholds.get_slow_limit_s(path.usual_s, thresholds.MEDIAN_MARGIN_S):
         return replace(path, state="slow", loss=lossy.loss)
     return replace(path, loss=lossy.loss)

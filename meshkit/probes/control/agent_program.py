@@ -36,6 +36,7 @@ AGENT = Program(
         "meshkit/base/kubernetes.py",
         "meshkit/base/compatibility/*.py",
         "meshkit/base/files/formats.py",
+        "meshkit/base/model/thresholds.py",
         "meshkit/base/process/file_limit.py",
         "meshkit/base/redaction/*.py",
         "meshkit/probes/*.py",

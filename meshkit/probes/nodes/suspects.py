@@ -13,10 +13,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.probes.nodes.inventory import ATTRIBUTES, NODE, POOL, ZONE, Node
-
-TOLERATED_LOSS = 0.01
-"""Loss that is never a fault. It is also the default limit of the alert on loss."""
 
 FALSE_ALARMS = 0.001
 """Maximum probability that paths with the tolerated loss yield a suspect."""
@@ -78,7 +76,7 @@ class Match:
 
 def find_matches(paths: Sequence[Path], nodes: Mapping[str, Node]) -> list[Match]:
     """Return the suspects for the paths to one target. ``nodes`` contains both ends of each path."""
-    if not any(path.lost > TOLERATED_LOSS * path.sent for path in paths):
+    if not any(path.lost > MAX_LOSS * path.sent for path in paths):
         return []
     search = _Search(paths, _list_covers(paths, nodes))
     return [*search.cover_down(), *search.find_lossy(), *search.match_rest()]
@@ -147,7 +145,7 @@ class _Search:
         covers = self._covers
         down = {place for place, path in enumerate(self._paths) if path.failed == path.sent}
         sent, lost = self._count(covers[EVERYTHING] - down)
-        usual = max(TOLERATED_LOSS, lost / sent if sent else 0.0)
+        usual = max(MAX_LOSS, lost / sent if sent else 0.0)
         left = [suspect for suspect, cover in covers.items() if cover <= down]
         while left := [suspect for suspect in left if self._exceeds(suspect, usual)]:
             best = max(left, key=lambda suspect: len(covers[suspect]))
@@ -188,7 +186,7 @@ class _Search:
         chosen = [self._paths[place] for place in places]
         return sum(path.sent for path in chosen), sum(path.lost for path in chosen)
 
-    def _exceeds(self, suspect: Suspect, rate: float = TOLERATED_LOSS) -> bool:
+    def _exceeds(self, suspect: Suspect, rate: float = MAX_LOSS) -> bool:
         sent, lost = self._counts[suspect]
         return lost > rate * sent and sent * get_divergence(lost / sent, rate) > self._limit
 

@@ -6,11 +6,11 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.probes.evaluation import expect
 from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
 
 CHANCE = 1e-4
-NOTICEABLE_LOSS = 0.01
 
 
 @dataclass(frozen=True)
@@ -31,7 +31,7 @@ class Tolerance:
     @property
     def allows_loss(self) -> bool:
         """Whether the expectation decides how much loss is too much."""
-        return self.loss > NOTICEABLE_LOSS
+        return self.loss > MAX_LOSS
 
     @property
     def unlikely_streak(self) -> float:

@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
+from meshkit.base.model import thresholds
 from meshkit.probes.outages.detector import CALM_S, MAX_SILENCE_S, Detector, Observation, Rule
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import Tolerance
@@ -15,7 +16,7 @@ from meshkit.probes.reasons import OK, PROBER_FAULTS
 
 # With 0.1% of loss in each direction and a probe each second, chance meets these rules about once in three months.
 DOWN = Rule("down", probes=2, span_s=1.5)
-LOSS = Rule("loss", probes=4, gap=20)
+LOSS = Rule("loss", probes=thresholds.OUTAGE_LOST, gap=thresholds.OUTAGE_GAP)
 SLOW = Rule("slow", probes=3, span_s=9.5, gap=1)
 
 CLOCK_STEP_S = 120.0
@@ -23,12 +24,6 @@ CLOCK_STEP_S = 120.0
 NEW_USUAL_S = 3600.0
 """A latency that stays high for this long becomes the usual one."""
 
-# A slow probe exceeds the usual latency by all of these: a share, a number of mean deviations (as in RFC 6298), and a
-# time. Only the kernel's round trips are free of the delays in busy processes.
-SLOW_SHARE = 0.5
-DEVIATIONS = 4
-KERNEL_MARGIN_S = 0.02
-MARGIN_S = 0.1
 FIRST_PROBES = 5
 AVERAGED_PROBES = 60
 
@@ -45,8 +40,8 @@ class UsualLatency:
         """Return the latency above which a probe is slow."""
         if self._count < FIRST_PROBES:
             return math.inf
-        margin_s = KERNEL_MARGIN_S if probe.is_from_kernel else MARGIN_S
-        return self.mean_s + max(SLOW_SHARE * self.mean_s, DEVIATIONS * self._deviation_s, margin_s)
+        margin_s = thresholds.KERNEL_MARGIN_S if probe.is_from_kernel else thresholds.PROCESS_MARGIN_S
+        return thresholds.get_slow_limit_s(self.mean_s, max(thresholds.SLOW_DEVIATIONS * self._deviation_s, margin_s))
 
     def add(self, latency_s: float) -> None:
         """Add a probe's latency."""

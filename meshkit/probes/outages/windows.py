@@ -6,13 +6,13 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
+from meshkit.base.model.thresholds import MAX_LOSS, MIN_LOST
 from meshkit.probes.evaluation import slo
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.outages.records import Episode, Kind
-from meshkit.probes.outages.tolerance import NOTICEABLE_LOSS, Tolerance
+from meshkit.probes.outages.tolerance import Tolerance
 from meshkit.probes.series import Series
 
-MIN_FAILURES = 2
 DOWN_SHARE = 0.5
 """A window with a smaller share of failures counts as loss, because it doesn't show whether they were consecutive."""
 MISSED_WINDOWS = 3
@@ -36,8 +36,8 @@ class WindowTracker:
         sent = slo.count_probes(window)
         failures = Counter({name: count for name, count in window.reasons.items() if self._tolerance.is_failure(name)})
         failed = failures.total()
-        is_enough = failed >= MIN_FAILURES or (self.episode is not None and failed == sent)
-        if is_enough and failed > max(self._tolerance.loss, NOTICEABLE_LOSS) * sent:
+        is_enough = failed >= MIN_LOST or (self.episode is not None and failed == sent)
+        if is_enough and failed > max(self._tolerance.loss, MAX_LOSS) * sent:
             self._add_bad(window, failures, sent)
         elif sent:
             self._end(window.begin)

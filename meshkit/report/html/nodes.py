@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
+from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.probes.nodes.fault import Fault
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
 from meshkit.probes.nodes.node_report import NO_ZONE, NodeReport, NodeRow, describe_untested
-from meshkit.probes.nodes.suspects import TOLERATED_LOSS
 from meshkit.report.formatting import NOTHING, count, format_time
 from meshkit.report.html.components import badge, bullets, finding, findings, section, sign, table
 from meshkit.report.html.markup import Content, Markup, join, tag
@@ -123,4 +123,4 @@ def _count_problems(marks: Sequence[str]) -> str:
 
 
 def _cell(row: NodeRow | None) -> Content:
-    return tag("span", text.format_cell(row), class_="bad" if row and row.loss > TOLERATED_LOSS else "")
+    return tag("span", text.format_cell(row), class_="bad" if row and row.loss > MAX_LOSS else "")

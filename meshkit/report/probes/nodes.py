@@ -9,13 +9,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.probes.evaluation.expect import HAS_RESULTS
 from meshkit.probes.nodes import groups
 from meshkit.probes.nodes.fault import Fault, join_names
 from meshkit.probes.nodes.inventory import LOST, NODE, Node
 from meshkit.probes.nodes.node_report import NodeReport, NodeRow, describe_untested
 from meshkit.probes.nodes.results import DNS, PEERS
-from meshkit.probes.nodes.suspects import TOLERATED_LOSS
 from meshkit.report import formatting
 from meshkit.report.formatting import NOTHING, count, format_duration, format_share, format_time
 from meshkit.report.junit import Case, write_junit
@@ -100,7 +100,7 @@ def format_cell(row: NodeRow | None) -> str:
 
 
 def _get_notable_loss(row: NodeRow) -> float:
-    return row.loss if row.loss > TOLERATED_LOSS else 0.0
+    return row.loss if row.loss > MAX_LOSS else 0.0
 
 
 def _create_table(report: NodeReport, cluster: str, *, details: bool) -> str:
