@@ -108,6 +108,8 @@ def test_archive_contains_only_probes_and_errors_of_meshkit() -> None:
         "meshkit/base/files/__init__.py",
         "meshkit/base/files/formats.py",
         "meshkit/base/kubernetes.py",
+        "meshkit/base/model/__init__.py",
+        "meshkit/base/model/thresholds.py",
         "meshkit/base/process/__init__.py",
         "meshkit/base/process/file_limit.py",
     ]
