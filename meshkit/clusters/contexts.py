@@ -6,7 +6,7 @@ cluster's own name, or at least three characters of the context name, if it matc
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from meshkit.base.config.names import datacenter_name
 from meshkit.base.errors import UsageError
@@ -17,8 +17,6 @@ from meshkit.clusters.backends.kubeconfig_entries import ContextEntry, read_cont
 
 MIN_PART = 3
 """Minimum number of characters in an argument that matches only a part of a context name."""
-
-Matches = Callable[[str, ContextEntry], bool]
 
 
 def find_context(word: str, listed: Sequence[ContextEntry] | None = None) -> str:

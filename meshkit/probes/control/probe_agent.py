@@ -14,7 +14,6 @@ from meshkit.base.kubernetes import MANAGED, get_value
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import write_each
-from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.session import AnySession
 from meshkit.probes.control import agent_names
 from meshkit.probes.control.agent_names import PROBE_RELEASE, PROBES_OBJECTS
