@@ -1,3 +1,5 @@
+"""Test how the state reveals unfinished rotations."""
+
 from __future__ import annotations
 
 import pytest
