@@ -182,7 +182,8 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
 
     Example: meshkit expose list --output json
     """
-    from meshkit.report import exposure_problems, status
+    from meshkit.diagnosis.health import exposure_list
+    from meshkit.report import status
 
     found = federation.mesh().exposures()
     if output == "json":
@@ -195,7 +196,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
         names = [name for each in found for name in {each.name, each.hostname}]
         rows = [_create_row(each, is_ambiguous=names.count(each.hostname) > 1) for each in found]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
-        if problems := exposure_problems.select([problem for each in found for problem in each.problems]):
+        if problems := exposure_list.select([problem for each in found for problem in each.problems]):
             console.print_text("\n".join(status.describe_problems(problems)))
 
 

@@ -169,6 +169,7 @@ class LinkState:
 Verdict = Literal["pass", "warn", "fail", "skip"]
 ListedSeverity = Literal["error", "unknown", "warning"]
 """The words for a ``Severity`` in the results of ``check`` and ``status``."""
+WORST_FIRST: tuple[Verdict, ...] = ("fail", "skip", "warn")
 
 
 @dataclass(frozen=True)

@@ -8,7 +8,14 @@ from dataclasses import fields, replace
 from datetime import UTC, datetime
 
 from meshkit.base.model.exposure import NONE
-from meshkit.base.model.federation_state import CheckResult, FederationState, ListedProblem, ListedSeverity, Verdict
+from meshkit.base.model.federation_state import (
+    WORST_FIRST,
+    CheckResult,
+    FederationState,
+    ListedProblem,
+    ListedSeverity,
+    Verdict,
+)
 from meshkit.base.model.problems import Problem
 from meshkit.base.model.shared_exposure import expose_controllers
 from meshkit.diagnosis.health import exposures, schedules
@@ -17,7 +24,7 @@ from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.mesh.checks import clusters
-from meshkit.mesh.checks.check import WORST_FIRST, Check, create_result, fill_fix, get_verdict, join_texts
+from meshkit.mesh.checks.check import Check, create_result, fill_fix, get_verdict, join_texts
 
 SEVERITY_BY_VERDICT: dict[Verdict, ListedSeverity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
 LISTED_ORDER = [SEVERITY_BY_VERDICT[each] for each in WORST_FIRST]

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, Literal, TypeVar
 
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.federation_state import CheckResult, DatacenterState, FederationState, Verdict
+from meshkit.base.model.federation_state import WORST_FIRST, CheckResult, DatacenterState, FederationState, Verdict
 from meshkit.base.model.problems import BREAKING, Problem, Severity
 from meshkit.base.process import hints
 
@@ -19,7 +19,6 @@ Needs = Literal["nothing", "cluster", "consul"]
 S_contra = TypeVar("S_contra", bound=FederationState, contravariant=True)
 S = TypeVar("S", bound=FederationState)
 
-WORST_FIRST: tuple[Verdict, ...] = ("fail", "skip", "warn")
 MAX_SHOWN = 5
 """The number of problems that a text names."""
 

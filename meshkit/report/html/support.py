@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 
+from meshkit.base.model.federation_state import WORST_FIRST
 from meshkit.diagnosis.support.document import Bundle, File
-from meshkit.mesh.checks.check import WORST_FIRST
 from meshkit.report import checks, trace
 from meshkit.report.formatting import count, format_period
 from meshkit.report.html.components import badge, bullets, facts, finding, findings, section
