@@ -20,6 +20,8 @@ MAX_CODINGS = 5
 STEP = 1 << 18
 """Bytes to decompress before other probes run."""
 
+GZIP_MAGIC = b"\x1f\x8b"
+
 SUPPORTED = frozenset({"gzip", "x-gzip", "deflate"})
 UNSUPPORTED = frozenset({"br", "zstd", "compress"})
 """Codings that Python 3.11 lacks. Other values are ignored, because servers also send ``none`` or ``UTF-8``."""
@@ -46,10 +48,22 @@ def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes
 
 
 def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes]:
+    """Return the contents of all gzip members (RFC 1952, 2.2). Like gzip, ignore other bytes at the end."""
+    body = bytearray()
+    while True:
+        rest = yield from _inflate_member(data, coding, body, limit)
+        data = rest.lstrip(b"\0")
+        if not data or not GZIP_MAGIC.startswith(data[:2]):
+            return bytes(body)
+        coding = "gzip"
+        yield wait_for_next_turn()
+
+
+def _inflate_member(data: bytes, coding: str, body: bytearray, limit: int) -> Generator[Wait, Any, bytes]:
+    """Add the contents of the first member to ``body``, and return the data after that member."""
     # Some servers send deflate without the header of RFC 1950. Adding 32 makes zlib detect its own or gzip's header.
     is_raw = coding == "deflate" and not _has_zlib_header(data)
     inflater = zlib.decompressobj(-zlib.MAX_WBITS if is_raw else zlib.MAX_WBITS + 32)
-    body = bytearray()
     while not inflater.eof and (part := inflater.decompress(data, STEP)):
         body += part
         if len(body) > limit:
@@ -59,7 +73,7 @@ def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes
             yield wait_for_next_turn()
     if not inflater.eof:  # curl accepts this, but a check would miss what the rest contains
         raise ProbeFailed("http_garbage", f"the body ends within its {coding} data")
-    return bytes(body)
+    return inflater.unused_data
 
 
 def _has_zlib_header(data: bytes) -> bool:

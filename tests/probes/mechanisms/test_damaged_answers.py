@@ -15,6 +15,7 @@ from fuzz.mutation import mutate
 from fuzz.targets import dns_answer, http1, http2
 from meshkit.probes.mechanisms.dns import parse_answer
 from meshkit.probes.mechanisms.http import HttpTarget
+from meshkit.probes.mechanisms.http_checks import HttpCheck
 from probes import responders
 from probes.once import observe
 
@@ -48,6 +49,15 @@ def test_truncated_dns_message_with_other_opcode_is_no_answer() -> None:
     ("answer", "fields", "reason", "detail"),
     [
         (GZIP + gzip.compress(b"up 12"), {"matches": r"up \d+$"}, "ok", ""),
+        (
+            GZIP + gzip.compress(b"up") + gzip.compress(b"ERROR"),
+            {"checks": (HttpCheck(not_matches="ERROR"),)},
+            "http_body",
+            "ERROR",
+        ),
+        (GZIP + b"\0".join(map(gzip.compress, (b"u", b"", b"p"))) + b"\n", {"matches": "^up$"}, "ok", ""),
+        (GZIP + gzip.compress(b"up") + gzip.compress(b"ERROR")[:12], {"contains": "up"}, "http_garbage", "ends within"),
+        (GZIP + gzip.compress(bytes(60)) * 2, {"contains": "a", "max_bytes": 100}, "http_too_large", "100 bytes"),
         (http1.OK + b"\r\ndown", {"matches": "^up"}, "http_body", "does not match '^up'"),
         (http1.OK + b"\r\n" + b"a" * 99 + b"b", {"matches": "(a+)+$"}, "http_body", "more than 0.1 s"),
         (GZIP + gzip.compress(bytes(101)), {"contains": "a", "max_bytes": 100}, "http_too_large", "100 bytes"),
