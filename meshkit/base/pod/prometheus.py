@@ -47,7 +47,8 @@ def _format_point(family: MetricFamily, labels: Labels, value: Any) -> str:
         return f"{name}{{{text}}} {value!r}\n"
     counts = tuple(accumulate(value.counts))
     bounds = (*value.bounds, "+Inf")
-    buckets = (f'{name}_bucket{{{text},le="{bound}"}} {n}\n' for bound, n in zip(bounds, counts, strict=True))
+    before = f"{text}," if text else ""
+    buckets = (f'{name}_bucket{{{before}le="{bound}"}} {n}\n' for bound, n in zip(bounds, counts, strict=True))
     return f"{''.join(buckets)}{name}_sum{{{text}}} {value.total!r}\n{name}_count{{{text}}} {counts[-1]}\n"
 
 
