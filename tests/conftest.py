@@ -14,6 +14,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from fakes.federation import FakeFederation, officially
+from meshkit.base.pod import log
 from meshkit.base.process import file_limit, invocation
 from meshkit.base.redaction import messages
 from meshkit.mesh.federation import runner
@@ -95,6 +96,22 @@ def default_selection() -> Iterator[None]:
 def no_remembered_secrets() -> None:
     """Keep the secrets of earlier tests, which may be ordinary words, from being redacted in this test."""
     messages.forget_all()
+
+
+@pytest.fixture(autouse=True)
+def logged_bugs(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[BaseException]]:
+    """Fail the test if a program for pods logs a bug. A test that expects bugs removes them from this list."""
+    errors: list[BaseException] = []
+
+    class RecordingLog(log.BugLog):
+        def add(self, task: str, error: BaseException) -> None:
+            errors.append(error)
+            super().add(task, error)
+
+    monkeypatch.setattr(log, "_BUGS", RecordingLog())
+    yield errors
+    if errors:
+        raise BaseExceptionGroup("the test has logged unexpected bugs", errors)
 
 
 @pytest.fixture(autouse=True)

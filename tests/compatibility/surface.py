@@ -207,7 +207,8 @@ def find_agent_names() -> Names:
     """Yield the agent's metrics, labels and routes."""
     agent = "meshkit/probes/pod/*.py"
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
-    yield "metrics", search("docs/reference/metrics.md", r"meshkit_(?:traffic|exposure|proxy|keeper|gateway)_[a-z_]+")
+    documented = r"meshkit_(?:traffic|exposure|proxy|keeper|gateway|controller)_[a-z_]+"
+    yield "metrics", search("docs/reference/metrics.md", documented)
     yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
     yield "routes agent", search("meshkit/probes/pod/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')

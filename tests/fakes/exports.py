@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 from fakes.proxies import FakeProxies
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.kubernetes import ApiClient
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.backends.kube_paths import KINDS
 from meshkit.services.exports.pod import documents
@@ -22,7 +23,7 @@ STATE = Ref("ConfigMap", documents.PEERS, SHARED_NAMESPACE)
 CONFIG = Ref("ConfigMap", PROXY, SHARED_NAMESPACE)
 
 
-class FakeApi:
+class FakeApi(ApiClient):
     """The pod's client for a fake cluster. ``writes`` are paths. ``hanging`` and ``refusing`` are namespaces."""
 
     def __init__(self, cluster):
@@ -31,7 +32,7 @@ class FakeApi:
         self.hanging = set()
         self.refusing = set()
 
-    def request(self, method, path, item=None, patch=""):
+    def request(self, method, path, item=None, patch="", **_):
         path = urlsplit(path).path
         namespace, resource, name, *_ = path.partition("/namespaces/")[2].split("/")
         if method != "GET":

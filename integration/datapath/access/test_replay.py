@@ -13,7 +13,7 @@ from meshkit.clusters.backends.consul import ConsulClient
 from meshkit.probes.pod import config, mesh_certificate
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod import consul_values
-from meshkit.services.expose.pod.agent import Agent
+from meshkit.services.expose.pod.agent import Agent, ProxyTask
 from meshkit.services.expose.pod.consul_reader import ConsulReader
 
 pytestmark = pytest.mark.lab  # for its Consul
@@ -38,14 +38,15 @@ class Reader(Agent):
         settings = {"identity": "shop", "consul": server.address, "datacenter": server.datacenter}
         self.state.update_view(config=settings, credentials=credentials)
         self.state.record(cached=cached)
-        self._read = ConsulReader(self.state)
+        self._task = ProxyTask(self.state, "consul", ConsulReader(self.state))
 
     @property
     def view(self):
         return self.state.get().view
 
     def poll(self):
-        return self.run_task("consul", self._read)
+        self._task.run_once()
+        return not self._task.failure
 
     def admits(self):
         self.poll()

@@ -1,1 +1,4 @@
-"""Serve pages and metrics, log, and reach the API server from a pod. This package imports only the standard library."""
+"""Provide the runtime of programs in pods: tasks, logs, pages, metrics, and clients for HTTP, Kubernetes and Consul.
+
+This package imports only the standard library.
+"""

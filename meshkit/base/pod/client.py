@@ -1,34 +1,31 @@
-"""Send HTTP requests, each with a deadline and a size limit, or several on one connection.
-
-``http.client`` has timeouts only for single reads, so a slow server could block a thread forever. A timer closes the
-connection at the deadline.
-"""
+"""Send HTTP requests, each with a deadline and a size limit, or several on one connection."""
 
 from __future__ import annotations
 
 import http.client
 import json
-import socket
 import ssl
-import threading
-from collections.abc import Mapping
-from time import monotonic
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.errors import ProgramError, RequestError, StatusError
+from meshkit.base.pod.transport import ServerVerification, Transport
 
 LIMIT = 16 << 20
 """Maximum response size in bytes. Lists of ConfigMaps with results need several MiB."""
 
+TIMEOUT_S = 5.0
 MAX_REASON_LENGTH = 240
 
 
 class Response(NamedTuple):
-    """The status and body of an HTTP response."""
+    """The status, body and headers of an HTTP response."""
 
     status: int
     body: bytes
+    headers: http.client.HTTPMessage
 
     def parse_object(self, server: str) -> dict[str, Any]:
         """Return the JSON object in the body. Raise ProgramError if the server did not return one."""
@@ -39,13 +36,6 @@ class Response(NamedTuple):
         if not isinstance(found, dict):
             raise ProgramError(f"{server} did not return a JSON object")
         return found
-
-
-class ServerVerification(NamedTuple):
-    """The TLS context for a server, and the name in the server's certificate if it differs from the host."""
-
-    context: ssl.SSLContext
-    server_name: str = ""
 
 
 def trust_ca(path: str, server_name: str = "") -> ServerVerification:
@@ -66,27 +56,61 @@ def _create_verification(context: ssl.SSLContext, server_name: str) -> ServerVer
     return ServerVerification(context, server_name)
 
 
-class Connection(http.client.HTTPConnection):
-    """An HTTP or HTTPS connection. The name in the server's certificate may differ from the host."""
+class Connection:
+    """A connection to the server of a URL, for one thread. It opens with the first request, and again after errors."""
 
-    def __init__(self, host: str, port: int, timeout_s: float, trust: ServerVerification | None) -> None:
-        super().__init__(host, port, timeout=timeout_s)
-        self._trust = trust
+    def __init__(self, url: str, trust: ServerVerification | None = None, proxy: str = "") -> None:
+        try:
+            server = urlsplit(url)
+            self._transport = Transport(server, trust, proxy)
+        except (ValueError, http.client.InvalidURL) as error:
+            raise RequestError("the URL has an invalid host or port") from error
+        self._origin = f"{server.scheme}://{server.netloc.rpartition('@')[2]}"
 
-    def connect(self) -> None:
-        """Connect, and verify the server."""
-        super().connect()
-        if self._trust:
-            name = self._trust.server_name or self.host
-            self.sock = self._trust.context.wrap_socket(self.sock, server_hostname=name)
+    def request(  # noqa: PLR0913, most are keyword-only
+        self,
+        path: str,
+        method: str = "GET",
+        *,
+        body: bytes | None = None,
+        headers: Mapping[str, str] | None = None,
+        timeout_s: float = TIMEOUT_S,
+        limit: int = LIMIT,
+    ) -> Response:
+        """Return the response. Raise RequestError if it is missing, late, incomplete or too large."""
+        with self._convert_errors(method, path):
+            self._transport.set_deadline(timeout_s)
+            self._transport.request(method, path, body, headers or {})
+            with self._transport.getresponse() as response:
+                content = response.read(limit + 1)
+                if len(content) > limit:
+                    raise OSError(f"the response is larger than {limit} bytes")
+                if response.length:  # with a size, read() accepts an early end
+                    raise http.client.IncompleteRead(content, response.length)
+                return Response(response.status, content, response.headers)
 
-    def get(self, path: str, headers: Mapping[str, str]) -> http.client.HTTPResponse:
-        """Return a response whose body is still unread. Raise StatusError, or the errors of ``http.client``."""
-        self.request("GET", path, headers=headers)
-        response = self.getresponse()
-        if response.status != http.client.OK:
-            raise StatusError(f"HTTP {response.status} for {path.partition('?')[0]}", response.status)
-        return response
+    def read_lines(self, path: str, headers: Mapping[str, str], duration_s: float) -> Iterator[bytes]:
+        """Yield the lines of a response that the server ends after a time. Raise StatusError or RequestError."""
+        with self._convert_errors("GET", path):
+            self._transport.set_deadline(TIMEOUT_S)
+            self._transport.request("GET", path, headers=headers)
+            self._transport.set_deadline(duration_s + TIMEOUT_S)
+            with self._transport.getresponse() as response:
+                if response.status != http.client.OK:
+                    raise StatusError(f"HTTP {response.status} for {path.partition('?')[0]}", response.status)
+                yield from response
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._transport.close()
+
+    @contextmanager
+    def _convert_errors(self, method: str, path: str) -> Iterator[None]:
+        try:
+            yield
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            self.close()
+            raise RequestError(f"{method} {self._origin}{path.partition('?')[0]}: {_describe(error)}") from error
 
 
 def request(  # noqa: PLR0913, most are keyword-only
@@ -96,41 +120,15 @@ def request(  # noqa: PLR0913, most are keyword-only
     body: bytes | None = None,
     headers: Mapping[str, str] | None = None,
     trust: ServerVerification | None = None,
-    timeout_s: float = 5.0,
+    proxy: str = "",
+    timeout_s: float = TIMEOUT_S,
     limit: int = LIMIT,
 ) -> Response:
-    """Send a request and return the response.
-
-    Raise ProgramError if the request fails, or if the response is late or too large.
-    """
-    where = urlsplit(url)
-    secure = where.scheme == "https"
-    if secure and trust is None:
-        trust = ServerVerification(ssl.create_default_context())
-    try:
-        port = where.port or (443 if secure else 80)
-    except ValueError as error:
-        raise ProgramError(f"invalid port in {url}") from error
-    connection = Connection(where.hostname or "", port, timeout_s, trust if secure else None)
-    until = monotonic() + timeout_s
-    timer = threading.Timer(timeout_s, _shut_down, [connection])
-    timer.daemon = True
-    timer.start()
-    try:
-        connection.request(method, where.path + (f"?{where.query}" if where.query else ""), body, dict(headers or {}))
-        response = connection.getresponse()
-        content = response.read(limit + 1)
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        reason = "timed out" if monotonic() >= until else _describe(error)
-        raise ProgramError(f"{method} {where.scheme}://{where.netloc}{where.path}: {reason}") from error
-    finally:
-        timer.cancel()
-        connection.close()
-    if len(content) > limit:
-        raise ProgramError(f"{method} {where.netloc}{where.path}: the response is larger than {limit} bytes")
-    if monotonic() >= until:  # the closed connection may look like the end of the body
-        raise ProgramError(f"{method} {where.netloc}{where.path}: timed out")
-    return Response(response.status, content)
+    """Send one request on a new connection. See ``Connection.request``."""
+    with closing(Connection(url, trust, proxy)) as connection:
+        where = urlsplit(url)
+        path = (where.path or "/") + (f"?{where.query}" if where.query else "")
+        return connection.request(path, method, body=body, headers=headers, timeout_s=timeout_s, limit=limit)
 
 
 def format_reason(body: bytes, token: str) -> str:
@@ -146,14 +144,10 @@ def _describe(error: Exception) -> str:
         return f"can't verify the server's certificate: {error.verify_message}"
     if isinstance(error, ValueError):  # its message may contain a header with a token
         return "invalid HTTP request"
-    return str(error) or type(error).__name__
-
-
-def _shut_down(connection: Any) -> None:
-    """Shut down the connection, so that another thread that reads from the connection gets an error."""
-    sock = connection.sock
-    if sock is not None:
-        try:
-            socket.socket.shutdown(sock, socket.SHUT_RDWR)
-        except OSError:
-            return
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    if isinstance(error, http.client.IncompleteRead):
+        return "the response is incomplete"
+    if isinstance(error, OSError) and str(error):
+        return str(error)
+    return type(error).__name__  # the message can contain a part of the response

@@ -11,6 +11,10 @@ class QueryError(ProgramError):
     """A request for a page has an invalid query parameter."""
 
 
+class RequestError(ProgramError):
+    """A request got no complete response. The cause is the error of the socket or of ``http.client``."""
+
+
 class StatusError(ProgramError):
     """A server responded with an HTTP status that is not a success."""
 

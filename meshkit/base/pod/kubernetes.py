@@ -7,19 +7,23 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
 from meshkit.base.pod import client
 from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.transport import ServerVerification
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
-TIMEOUT_S = 5.0
 WATCH_S = 60
+MIN_WATCH_S = 1.0
+"""A shorter watch without events is an error, as in client-go. Repeating it without a pause would flood the server."""
+
 PAGE_SIZE = 100
 MERGE = "application/merge-patch+json"
 APPLY = "application/apply-patch+yaml"
@@ -46,7 +50,7 @@ class ApiClient:
             headers["Content-Type"] = patch
         body = json.dumps(item).encode() if item else None
         url = self._server + path
-        response = client.request(url, method, body=body, headers=headers, trust=trust, timeout_s=TIMEOUT_S)
+        response = client.request(url, method, body=body, headers=headers, trust=trust)
         if response.status in range(200, 300):
             return response.parse_object("the API server")
         try:
@@ -56,52 +60,25 @@ class ApiClient:
         name = path.partition("?")[0].rpartition("/")[2]
         raise StatusError(f"{method} {name}: HTTP {response.status} {message}", response.status)
 
-    def get_object(self, api: str, resource: str, name: str) -> Object:
-        """Return an object of the pod's namespace. Raise like ``request``."""
-        return self.request("GET", self._create_path(api, f"{resource}/{name}"))
+    def find(self, path: str, *, accept: str = "") -> Object | None:
+        """Return an object, or None if it doesn't exist. Raise like ``request``."""
+        with ignore_absence():
+            return self.request("GET", path, accept=accept)
+        return None
 
-    def has_object(self, api: str, resource: str, name: str) -> bool:
-        """Return whether the pod's namespace has an object, without reading its data. Raise like ``request``."""
-        try:
-            self.request("GET", self._create_path(api, f"{resource}/{name}"), accept=ONLY_METADATA)
-        except StatusError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return False
-        return True
+    def get_path(self, api: str, resource: str) -> str:
+        """Return the path of ``RESOURCE`` or ``RESOURCE/NAME`` in the pod's namespace."""
+        return f"/{api}/namespaces/{(self._account / 'namespace').read_text()}/{resource}"
 
-    def patch_object(self, api: str, resource: str, name: str, change: Object) -> Object:
-        """Send a merge patch for an object of the pod's namespace. Raise like ``request``."""
-        return self.request("PATCH", self._create_path(api, f"{resource}/{name}"), change)
+    def list_objects(self, path: str, **query: str) -> Iterator[Object]:
+        """Yield the matching objects of a collection, which is read in pages. Raise like ``request``."""
+        for page in self._list_pages(f"{path}?{urlencode(query)}"):
+            yield from page["items"]
 
-    def list_objects(self, api: str, resource: str, **selectors: str) -> list[Object]:
-        """Return the matching objects of the pod's namespace from the API server's cache. Raise like ``request``."""
-        return list(self.request("GET", self._create_path(api, resource, resourceVersion="0", **selectors))["items"])
+    def follow(self, path: str, trim: Callable[[Object], Object] = dict, /, **selectors: str) -> Iterator[list[Object]]:
+        """Yield the trimmed objects of a collection at once, and whenever one of them changes.
 
-    def watch(self, api: str, resource: str, **selectors: str) -> Iterator[list[Object]]:
-        """Yield the matching objects of the pod's namespace at once and after each change, for a minute.
-
-        Raise ProgramError, or the errors of ``http.client`` and ``json``.
-        """
-        headers, trust = self._read_credentials()
-        path = self._create_path(api, resource, **selectors)
-        with self._connect(trust) as connection:
-            listed = json.load(connection.get(path, headers))
-            objects = {each["metadata"]["name"]: each for each in listed["items"]}
-            yield list(objects.values())
-            for event in _read_events(connection, path, headers, listed["metadata"]["resourceVersion"]):
-                if event["type"] == "ERROR":  # the version is too old
-                    return
-                name = event["object"]["metadata"]["name"]
-                objects[name] = event["object"]
-                if event["type"] == "DELETED":
-                    del objects[name]
-                yield list(objects.values())
-
-    def follow(self, path: str, trim: Callable[[Object], Object], **selectors: str) -> Iterator[list[Object]]:
-        """Yield the trimmed objects of a large collection at once, and whenever one of them changes.
-
-        Unlike ``watch``, list in pages, and continue until the API server asks for a new list. Raise like ``watch``.
+        Return when a new list is needed. Raise like ``request``.
         """
         path = f"{path}?{urlencode(selectors)}"
         objects: dict[str, Object] = {}
@@ -111,14 +88,16 @@ class ApiClient:
             version = page["metadata"]["resourceVersion"]
         yield list(objects.values())
         while True:
-            headers, trust = self._read_credentials()
-            with self._connect(trust) as connection:
-                for event in _read_events(connection, f"{path}&allowWatchBookmarks=true", headers, version):
-                    if event["type"] == "ERROR":
-                        return
-                    version = event["object"]["metadata"]["resourceVersion"]
-                    if _store_event(objects, event, trim):
-                        yield list(objects.values())
+            began = time.monotonic()
+            first_version = version
+            for event in self._read_events(path, version):
+                if event["type"] == "ERROR":  # the version is too old
+                    return
+                version = event["object"]["metadata"]["resourceVersion"]
+                if _store_event(objects, event, trim):
+                    yield list(objects.values())
+            if version == first_version and time.monotonic() - began < MIN_WATCH_S:
+                raise ProgramError("the API server ended a watch at once")
 
     def _list_pages(self, path: str) -> Iterator[Object]:
         token = ""
@@ -128,16 +107,17 @@ class ApiClient:
             if not (token := page["metadata"].get("continue")):
                 return
 
-    def _connect(self, trust: client.ServerVerification) -> closing[client.Connection]:
-        where = urlsplit(self._server)
-        connection = client.Connection(where.hostname or "", where.port or 443, TIMEOUT_S, trust)
-        connection.connect()
-        return closing(connection)
+    def _read_events(self, path: str, version: str) -> Iterator[Object]:
+        headers, trust = self._read_credentials()
+        path += f"&allowWatchBookmarks=true&watch=1&timeoutSeconds={WATCH_S}&resourceVersion={version}"
+        with closing(client.Connection(self._server, trust)) as connection:
+            for line in connection.read_lines(path, headers, WATCH_S):
+                try:
+                    yield json.loads(line)
+                except ValueError as error:
+                    raise ProgramError("the API server sent an incomplete event") from error
 
-    def _create_path(self, api: str, resource: str, **query: str) -> str:
-        return f"/{api}/namespaces/{(self._account / 'namespace').read_text()}/{resource}?{urlencode(query)}"
-
-    def _read_credentials(self) -> tuple[dict[str, str], client.ServerVerification]:
+    def _read_credentials(self) -> tuple[dict[str, str], ServerVerification]:
         """Return the headers of a request, and the verification of the API server."""
         try:
             token = (self._account / "token").read_text().strip()
@@ -148,10 +128,14 @@ class ApiClient:
         return headers, trust
 
 
-def _read_events(connection: client.Connection, path: str, headers: dict[str, str], version: str) -> Iterator[Object]:
-    connection.sock.settimeout(WATCH_S + TIMEOUT_S)
-    path += f"&watch=1&timeoutSeconds={WATCH_S}&resourceVersion={version}"
-    return map(json.loads, connection.get(path, headers))
+@contextmanager
+def ignore_absence() -> Iterator[None]:
+    """End the block without an error if the object of a request doesn't exist."""
+    try:
+        yield
+    except StatusError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
 
 
 def _store_event(objects: dict[str, Object], event: Object, trim: Callable[[Object], Object]) -> bool:

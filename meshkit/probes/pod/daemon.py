@@ -18,6 +18,7 @@ import meshkit
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod.log import log_event
 from meshkit.base.pod.prometheus import MetricFamily
+from meshkit.base.pod.tasks import count_failures, log_failure
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.pod import config, mesh_certificate, otlp, peer_results
 from meshkit.probes.pod.config_maps import ConfigMapClient
@@ -204,14 +205,14 @@ class AgentDaemon:
         try:
             self.store.flush()
         except MeshkitError as error:
-            log_event("flush_failed", error=error.message)
+            log_failure("flush", error.message)
 
     def _store_outages(self) -> None:
         try:
             self._record_outages()
             self.outages.save(is_last=True)
         except MeshkitError as error:
-            log_event("outage_flush_failed", error=error.message)
+            log_failure("outage_flush", error.message)
 
     def _renew_certificate(self) -> float:
         """Fetch the certificate and the roots, which can change at any time. Return the seconds until the next call."""
@@ -277,7 +278,4 @@ class AgentDaemon:
         }
         for name, (text, value) in values.items():
             yield MetricFamily(name, "counter" if name.endswith("_total") else "gauge", text, [(labels, value)])
-        failures = [((*labels, ("task", name)), task.failures) for name, task in self.tasks.items()]
-        yield MetricFamily(
-            "meshkit_agent_failures_total", "counter", "Failures of the agent's periodic tasks.", failures
-        )
+        yield count_failures("meshkit_agent_failures_total", self.tasks.values(), labels)

@@ -16,6 +16,7 @@ from meshkit.base.errors import ConflictError, MeshkitError, NotFoundError, Usag
 from meshkit.base.pod import gateways
 from meshkit.base.pod.kubernetes import Object
 from meshkit.base.pod.log import log_event
+from meshkit.base.pod.tasks import log_failure
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.summary import Summary
@@ -46,7 +47,7 @@ def run(settings: config.JobConfig, name: str) -> int:
         try:
             mesh_certificate.fetch(settings.identity)
         except MeshkitError as error:  # probes that need the certificate fail with no_identity
-            log_event("identity_failed", error=error.message)
+            log_failure("identity", error.message)
     identity = Path(settings.identity.directory) if settings.identity else None
     secrets = SecretReader(api.read_secret, interval_s=0.0).refresh(list_references(probes))
     windows = _run_probes(probes, settings.count, identity, secrets)

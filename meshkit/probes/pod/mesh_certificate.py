@@ -8,21 +8,21 @@ from __future__ import annotations
 
 import os
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from time import time
 from typing import Any
 from urllib.parse import quote
 
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.base.pod.client import request, trust_ca
+from meshkit.base.pod.consul import ConsulClient, read_credentials
+from meshkit.base.pod.errors import ProgramError, StatusError
 from meshkit.probes.pod import config
-from meshkit.probes.pod.request_errors import convert_errors
 from meshkit.probes.reasons import format_one_line
 from meshkit.probes.transport.identity import CERTIFICATE, KEY, ROOTS
 
 TIMEOUT_S = 10.0
 FORBIDDEN = (401, 403)
-OK = 200
 
 
 def fetch(settings: config.CertificateSource) -> tuple[float, float]:
@@ -59,24 +59,15 @@ def _fetch_roots(settings: config.CertificateSource) -> str:
         raise UnreachableError("Consul did not return the CA roots") from error
 
 
-@convert_errors()
-def _request(settings: config.CertificateSource, path: str) -> dict[str, Any]:
-    headers = {}
+def _request(settings: config.CertificateSource, path: str) -> Any:
+    credentials = partial(read_credentials, settings.ca, settings.token_file)
     try:
-        trust = trust_ca(settings.ca, settings.server_name)
-        if settings.token_file:
-            headers["X-Consul-Token"] = Path(settings.token_file).read_text(encoding="utf-8").strip()
-    except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else "invalid characters"
-        raise UnreachableError(format_one_line(f"can't read Consul's CA or token: {why}")) from error
-    result = request(settings.server.rstrip("/") + path, headers=headers, trust=trust, timeout_s=TIMEOUT_S)
-    if result.status in FORBIDDEN:
-        raise ForbiddenError(
-            f"Consul's ACL token is invalid or lacks the permission service:write for {settings.service}"
-        )
-    if result.status != OK:
-        raise UnreachableError(f"Consul returned HTTP {result.status} for {path}")
-    return result.parse_object("Consul")
+        return ConsulClient(settings.server, settings.server_name, credentials, TIMEOUT_S).request("GET", path)
+    except ProgramError as error:
+        if isinstance(error, StatusError) and error.status in FORBIDDEN:
+            text = f"Consul's ACL token is invalid or lacks the permission service:write for {settings.service}"
+            raise ForbiddenError(text) from error
+        raise UnreachableError(format_one_line(str(error))) from error
 
 
 def _write(path: Path, text: str) -> None:

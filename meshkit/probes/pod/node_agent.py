@@ -18,8 +18,8 @@ from typing import Any
 
 from meshkit.base.pod import client
 from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.log import log_bug, log_event
 from meshkit.base.pod.server import Server, create_json_page
+from meshkit.base.pod.tasks import Task
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.mechanisms import dns
@@ -127,22 +127,14 @@ class Reporter:
     def report(self) -> float:
         """Report once, and return the seconds until the next report. After a failure, the probes continue."""
         body = json.dumps({"id": self._pod_id, "summaries": self._prober.read_summaries()}).encode()
-        try:
-            response = client.request(self._url, "POST", body=body)
-            if response.status != HTTPStatus.OK:
-                log_event("report_failed", error=f"HTTP {response.status}")
-                return RETRY_S
-            answer = response.parse_object("the collector")
-            if answer["probes"] != self._probes or not self._prober.is_running:
-                self._prober.start([parse_probe(entry) for entry in answer["probes"]])
-                self._probes = answer["probes"]
-            return float(answer["again_s"])
-        except ProgramError as error:
-            log_event("report_failed", error=str(error))
-            return RETRY_S
-        except (KeyError, TypeError, ValueError) as error:
-            log_bug("report", error)
-            return RETRY_S
+        response = client.request(self._url, "POST", body=body)
+        if response.status != HTTPStatus.OK:
+            raise ProgramError(f"the collector returned HTTP status {response.status}")
+        answer = response.parse_object("the collector")
+        if answer["probes"] != self._probes or not self._prober.is_running:
+            self._prober.start([parse_probe(entry) for entry in answer["probes"]])
+            self._probes = answer["probes"]
+        return float(answer["again_s"])
 
 
 def serve(cluster: str, collector: str) -> int:
@@ -157,8 +149,8 @@ def serve(cluster: str, collector: str) -> int:
     host = os.environ.get(SERVICE_HOST) or collector
     url = f"http://[{host}]:{CONTROL_PORT}/" if ":" in host else f"http://{host}:{CONTROL_PORT}/"
     reporter = Reporter(prober, url, os.environ.get("POD_UID", ""))
-    while True:
-        time.sleep(reporter.report())
+    Task("report", reporter.report, RETRY_S).repeat()
+    return 0
 
 
 def read_cluster_domain() -> str:

@@ -13,14 +13,12 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from http import HTTPStatus
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod import gateways, kubernetes, prometheus
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.server import create_json_page, create_server, create_text_page
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.nodes import inventory
@@ -32,7 +30,6 @@ from meshkit.probes.pod.node_protocol import CONTROL_PORT, METRICS_PORT, create_
 from meshkit.probes.pod.periodic_tasks import PeriodicTask
 from meshkit.probes.probe import parse_probe
 
-PAGE = 100
 MIN_LIST_S = 5.0
 LISTED_PER_S = 20.0
 """Nodes and pods that the collector reads per second, on average. With 1,000 nodes, it lists them every 50 s."""
@@ -143,7 +140,7 @@ def serve(config: Path) -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     api = kubernetes.ApiClient(kubernetes.find_server())
     settings = json.loads(config.read_bytes())
-    collector = NodeCollector(settings, lambda *query: _list_pages(api, *query))
+    collector = NodeCollector(settings, lambda path, selector: api.list_objects(path, labelSelector=selector))
 
     def refresh() -> float:
         if settings.get("mesh"):
@@ -168,22 +165,10 @@ def serve(config: Path) -> int:
 
 def _read_addresses(api: kubernetes.ApiClient, namespace: str) -> dict[str, gateways.Address]:
     try:
-        found = api.request("GET", f"/api/v1/namespaces/{namespace}/configmaps/{gateways.CONFIG_MAP}")
+        found = api.find(f"/api/v1/namespaces/{namespace}/configmaps/{gateways.CONFIG_MAP}")
     except ProgramError as error:
-        if isinstance(error, StatusError) and error.status == HTTPStatus.NOT_FOUND:
-            return {}
         raise MeshkitError(f"can't read the addresses of the mesh gateways: {error}") from error
-    return gateways.get_addresses(found)
-
-
-def _list_pages(api: kubernetes.ApiClient, path: str, selector: str) -> Iterator[Mapping[str, Any]]:
-    query = {"limit": str(PAGE), "labelSelector": selector}
-    while True:
-        page = api.request("GET", f"{path}?{urlencode(query)}")
-        yield from page["items"]
-        query["continue"] = page["metadata"].get("continue", "")
-        if not query["continue"]:
-            return
+    return gateways.get_addresses(found or {})
 
 
 def _trim_pod(pod: Mapping[str, Any]) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import pytest
 from meshkit.base.pod.errors import StatusError
 from meshkit.mesh.keeper.pod.consul_data import ConsulData
 from meshkit.mesh.keeper.pod.settings import Settings
-from meshkit.mesh.keeper.pod.tasks import Runner
+from meshkit.mesh.keeper.pod.tasks import KeeperTask
 
 UNKNOWN = StatusError("HTTP 403 ACL not found", 403)
 
@@ -31,9 +31,9 @@ def test_task_reports_missing_data_or_fails(datacenter, response, expected):
         return response
 
     settings = Settings(datacenter, primary="aks", namespace="consul")
-    runner = Runner(ConsulData(settings, SimpleNamespace(request=request)))
-    runner.run_once()
+    task = KeeperTask(ConsulData(settings, SimpleNamespace(request=request)))
+    task.run_once()
 
-    points = [point for family in runner.outcome.metrics for point in family.points]
+    points = [point for family in task.metrics for point in family.points]
     assert {dict(labels)["data"]: value for labels, value in points} == expected
-    assert bool(runner.outcome.failure) == (not expected)
+    assert task.failure == ("" if expected else str(response))

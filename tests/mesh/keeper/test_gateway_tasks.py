@@ -8,6 +8,7 @@ import pytest
 
 from meshkit.base.pod.errors import ProgramError, StatusError
 from meshkit.base.pod.gateways import CONFIG_MAP, Address, get_addresses
+from meshkit.base.pod.kubernetes import ApiClient
 from meshkit.mesh.consul.gateway import OPTIONS
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SERVICE
 from meshkit.mesh.keeper.pod.gateway import moves
@@ -25,7 +26,7 @@ OTHER = Address("192.0.2.3", 443)
 ENTRY = {"Address": "@LAN_ADDRESS@", "Service": {"TaggedAddresses": {"wan": {"Address": OLD.host}}}}
 
 
-class Api:
+class Api(ApiClient):
     """The objects of a cluster whose load balancer has moved from OLD to NEW."""
 
     def __init__(self):
@@ -48,7 +49,7 @@ class Api:
         status = {"loadBalancer": {"ingress": ingress}}
         self.items["services", GATEWAY_SERVICE] = {"metadata": {"annotations": {OPTIONS: options}}, "status": status}
 
-    def request(self, method, path, item=None):
+    def request(self, method, path, item=None, **_):
         key = tuple(path.split("/")[-2:])
         if key not in self.items:
             raise StatusError("not found", 404)

@@ -12,6 +12,7 @@ import pytest
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.kubernetes import ApiClient
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import manifests
 from meshkit.mesh.keeper.pod import main
@@ -19,7 +20,7 @@ from meshkit.mesh.keeper.pod.certificates import read_validity
 from meshkit.mesh.keeper.pod.expiries import ServedCertificates
 from meshkit.mesh.keeper.pod.renewal import Renewal
 from meshkit.mesh.keeper.pod.settings import Settings
-from meshkit.mesh.keeper.pod.tasks import Runner, format_metrics
+from meshkit.mesh.keeper.pod.tasks import KeeperTask, format_metrics
 from meshkit.mesh.pki import inspect, profiles
 from meshkit.mesh.pki.authority import Authority
 from meshkit.mesh.pki.series import Series
@@ -35,7 +36,7 @@ def issue(days_ago, datacenter="aks", authority=None):
     return authority, Series.issue(authority, profile, sans, "server", then)
 
 
-class Cluster:
+class Cluster(ApiClient):
     """The Secrets of a federation that was created some days ago, and its keeper."""
 
     def __init__(self, days):
@@ -45,12 +46,12 @@ class Cluster:
         self.put(manifests.create_ca_secret(AKS, self.authority.certificate_pem))
         self.put(manifests.create_server_secret(AKS, self.series.pairs[0]))
         self.put(manifests.create_future_secret(AKS, self.series))
-        self.keeper = Runner(Renewal(Settings("aks", "aks", "consul"), self))
+        self.keeper = KeeperTask(Renewal(Settings("aks", "aks", "consul"), self))
 
     def put(self, secret):
         self.secrets[secret["metadata"]["name"]] = secret
 
-    def request(self, method, path, item=None):
+    def request(self, method, path, item=None, **_):
         name = path.partition("?")[0].rpartition("/")[2]
         if name not in self.secrets:
             raise StatusError(f"{name}: HTTP 404", 404)
@@ -135,7 +136,7 @@ def test_keeper_repairs_restored_secret_and_reports_repeated_reverts():
 def test_keeper_fails_after_last_certificate():
     cluster = Cluster(6 * 365)
     cluster.renew()
-    assert "has a valid certificate" in cluster.keeper.outcome.failure
+    assert "has a valid certificate" in cluster.keeper.failure
     assert not cluster.is_ready()
 
 
@@ -163,7 +164,7 @@ def test_server_that_keeps_old_certificate_is_reported(days, status, tmp_path):
 
     with context.wrap_socket(socket.create_server(("127.0.0.1", 0)), server_side=True) as listener:
         threading.Thread(target=serve, daemon=True).start()
-        keeper = Runner(ServedCertificates(*listener.getsockname()))
+        keeper = KeeperTask(ServedCertificates(*listener.getsockname()))
         keeper.run_once()
 
     assert f" {inspect.inspect(pem).not_after.timestamp()}\n" in format_metrics("aks", [keeper])

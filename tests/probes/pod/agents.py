@@ -102,6 +102,8 @@ class Agent:
                     process.kill()
                 process.wait()
                 listening.join(5)
+        bugs = [event for event in self.events if event["event"] == "bug"]
+        assert not bugs, bugs
 
     def run_job(self, name: str, probes: list[dict[str, Any]]) -> tuple[int, str]:
         """Run a job that sends each probe three times. Return its exit code and its log."""
@@ -111,6 +113,7 @@ class Agent:
         argv = [sys.executable, *self.program, "job", "--config", str(path), "--name", name]
         done = subprocess.run(argv, capture_output=True, text=True, timeout=30, check=False)
         assert done.stdout == ""
+        assert '"event": "bug"' not in done.stderr, done.stderr
         return done.returncode, done.stderr
 
     def _listen(self, process: subprocess.Popen[str]) -> None:

@@ -108,8 +108,10 @@ def test_agent_without_reports_becomes_silent(cluster):
     ("body", "status"),
     [(b'{"id": "uid-9", "summaries": []}', 403), (b'{"id": "uid-1", "summaries": [1]}', 400), (b"[", 400)],
 )
-def test_invalid_report_is_refused(cluster, url, body, status):
+def test_invalid_report_is_refused(cluster, url, logged_bugs, body, status):
     assert client.request(url, "POST", body=body).status == status
+    if status == 400:
+        assert isinstance(logged_bugs.pop(), TypeError | ValueError)
     assert cluster.list_untested() == ["starting"] * 3
 
 

@@ -183,19 +183,23 @@ def test_mechanism_that_ignores_deadline_is_stopped(loop: Loop, steps: Callable[
         pytest.param(RecursionError("deep"), "internal", id="a target that nests too deep"),
     ],
 )
-def test_exceptions_end_only_their_probe(loop: Loop, error: Exception, reason: str) -> None:
+def test_exceptions_end_only_their_probe(
+    loop: Loop, logged_bugs: list[BaseException], error: Exception, reason: str
+) -> None:
     def steps(_: Sample) -> Steps:
         yield from ()
         raise error
 
     assert start(loop, steps)[0].reason == reason
     assert loop.in_flight == 0
+    if not isinstance(error, ProbeFailed | OSError):
+        assert logged_bugs.pop() is error
 
 
 @pytest.mark.parametrize(
     "descriptor", [-1, pytest.param(999_999, marks=needs_linux("epoll"))], ids=["closed", "never open"]
 )
-def test_invalid_descriptor_ends_probe(loop: Loop, descriptor: int) -> None:
+def test_invalid_descriptor_ends_probe(loop: Loop, logged_bugs: list[BaseException], descriptor: int) -> None:
     closed = []
 
     def steps(_: Sample) -> Steps:
@@ -206,6 +210,8 @@ def test_invalid_descriptor_ends_probe(loop: Loop, descriptor: int) -> None:
 
     ended = start(loop, steps)
     assert ended[0].reason == "internal"
+    if descriptor < 0:
+        assert isinstance(logged_bugs.pop(), ValueError)
     assert closed
     assert not loop._waiting
 
@@ -333,9 +339,10 @@ def test_wait_for_next_turn_lets_others_run_first(loop: Loop) -> None:
     assert [record.reason for (record,) in ended] == ["ok", "ok"]
 
 
-def test_result_of_bug_has_no_value(loop: Loop) -> None:
+def test_result_of_bug_has_no_value(loop: Loop, logged_bugs: list[BaseException]) -> None:
     def steps(_: Sample) -> Steps:
         yield from ()
         raise KeyError("a token")
 
     assert start(loop, steps)[0].detail == "KeyError"
+    assert isinstance(logged_bugs.pop(), KeyError)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from http import HTTPStatus
 
+from meshkit.base.pod.consul import ConsulClient
 from meshkit.base.pod.errors import StatusError
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul import names
-from meshkit.mesh.keeper.pod.consul import ConsulClient
 from meshkit.mesh.keeper.pod.settings import Settings
 from meshkit.mesh.keeper.pod.tasks import create_gauge
 

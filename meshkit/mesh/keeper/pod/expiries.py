@@ -7,11 +7,11 @@ import ssl
 import time
 from collections.abc import Iterator
 
+from meshkit.base.pod.consul import ConsulClient
 from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.prometheus import MetricFamily
 from meshkit.mesh.consul import names
 from meshkit.mesh.keeper.pod.certificates import Validity, read_validity
-from meshkit.mesh.keeper.pod.consul import ConsulClient
 from meshkit.mesh.keeper.pod.tasks import create_gauge
 
 TIMEOUT_S = 3.0

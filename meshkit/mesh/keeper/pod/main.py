@@ -11,7 +11,6 @@ from http import HTTPStatus
 
 from meshkit.base.pod import kubernetes
 from meshkit.base.pod.server import Handler, Page, create_server, create_text_page
-from meshkit.mesh.keeper.pod.consul import ConsulClient
 from meshkit.mesh.keeper.pod.consul_data import ConsulData
 from meshkit.mesh.keeper.pod.dns_forwarding import DnsForwarding
 from meshkit.mesh.keeper.pod.expiries import MeshCa, ServedCertificates
@@ -19,20 +18,20 @@ from meshkit.mesh.keeper.pod.gateway.tasks import TOKEN_FILE, create_gateway_tas
 from meshkit.mesh.keeper.pod.objects import ClusterObjects
 from meshkit.mesh.keeper.pod.renewal import Renewal
 from meshkit.mesh.keeper.pod.settings import Settings
-from meshkit.mesh.keeper.pod.tasks import Runner, Task, format_metrics
+from meshkit.mesh.keeper.pod.tasks import KeeperTask, KeeperWork, format_metrics
 
 READINESS_TASKS = (Renewal.name, ServedCertificates.name)
 """The pod is ready while these tasks work. So its readiness shows commands whether certificates are renewed."""
 
 
-def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[Task]:
+def create_tasks(settings: Settings, api: kubernetes.ApiClient) -> list[KeeperWork]:
     """Return the tasks of a datacenter's keeper."""
     objects = ClusterObjects(api, settings.namespace)
     return [
         Renewal(settings, api),
         ServedCertificates(),
-        MeshCa(ConsulClient(settings)),
-        ConsulData(settings, ConsulClient(settings, TOKEN_FILE)),
+        MeshCa(settings.create_consul_client()),
+        ConsulData(settings, settings.create_consul_client(TOKEN_FILE)),
         DnsForwarding(objects),
         *create_gateway_tasks(settings, objects),
     ]
@@ -42,23 +41,23 @@ def main() -> None:
     """Start a thread for each task and one for the pages."""
     settings = Settings(**json.loads(sys.argv[1]))
     api = kubernetes.ApiClient(kubernetes.find_server())
-    runners = [Runner(task) for task in create_tasks(settings, api)]
+    tasks = [KeeperTask(work) for work in create_tasks(settings, api)]
     pages: dict[str, Handler] = {
-        "/metrics": lambda _: create_text_page(format_metrics(settings.datacenter, runners)),
-        "/ready": lambda _: create_readiness_page(runners),
+        "/metrics": lambda _: create_text_page(format_metrics(settings.datacenter, tasks)),
+        "/ready": lambda _: create_readiness_page(tasks),
     }
     server = create_server("", settings.port, pages)
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     threading.Thread(target=server.serve_forever, name="pages", daemon=True).start()
-    for runner in runners:
-        threading.Thread(target=runner.repeat, args=(stop,), name=runner.task.name, daemon=True).start()
+    for task in tasks:
+        task.start()
     stop.wait()
 
 
-def create_readiness_page(runners: Sequence[Runner]) -> Page:
+def create_readiness_page(tasks: Sequence[KeeperTask]) -> Page:
     """Return the status 503 unless the servers' certificates are renewed."""
-    failing = [each.task.name for each in runners if each.task.name in READINESS_TASKS and each.outcome.failure]
+    failing = [each.name for each in tasks if each.name in READINESS_TASKS and each.failure]
     if failing:
         return create_text_page(f"failing tasks: {', '.join(failing)}\n", HTTPStatus.SERVICE_UNAVAILABLE)
     return create_text_page("ready\n")

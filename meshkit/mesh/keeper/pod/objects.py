@@ -5,10 +5,9 @@ from __future__ import annotations
 import ipaddress
 import json
 import socket
-from http import HTTPStatus
 
 from meshkit.base.pod import gateways
-from meshkit.base.pod.errors import ProgramError, StatusError
+from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.kubernetes import ApiClient, Object
 
 OPTIONS = "meshkit.dev/gateway"
@@ -23,12 +22,7 @@ class ClusterObjects:
 
     def find(self, resource: str, name: str) -> Object:
         """Return an object, or an empty one if it doesn't exist."""
-        try:
-            return self._api.request("GET", f"{self._path}/{resource}/{name}")
-        except StatusError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return {}
+        return self._api.find(f"{self._path}/{resource}/{name}") or {}
 
     def read_data(self, name: str) -> dict[str, str]:
         """Return the data of a ConfigMap, or nothing if it doesn't exist."""

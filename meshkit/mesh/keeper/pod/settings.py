@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 
+from meshkit.base.pod.consul import ConsulClient, read_credentials
 from meshkit.mesh.consul import names
 
 
@@ -25,3 +27,7 @@ class Settings:
     def server_name(self) -> str:
         """Return the name that the certificates of the datacenter's servers must contain."""
         return f"server.{self.datacenter}.{names.DOMAIN}"
+
+    def create_consul_client(self, token_file: str = "") -> ConsulClient:
+        """Return a client for the datacenter's servers."""
+        return ConsulClient(self.consul_url, self.server_name, partial(read_credentials, self.ca_file, token_file))

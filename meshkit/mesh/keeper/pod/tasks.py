@@ -1,21 +1,19 @@
-"""Repeat each task in its own thread, and keep the outcome of its last run."""
+"""Keep and format the metrics of each task's last run."""
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Protocol
 
 from meshkit.base.pod import prometheus
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.log import log_bug, log_event
 from meshkit.base.pod.prometheus import MetricFamily
+from meshkit.base.pod.tasks import Task, count_failures
 
 INTERVAL_S = 10.0
 
 
-class Task(Protocol):
+class KeeperWork(Protocol):
     """Work that the keeper repeats."""
 
     name: str
@@ -24,44 +22,21 @@ class Task(Protocol):
         """Do the work once, and yield its metrics. Metrics from before a ProgramError are served too."""
 
 
-@dataclass(frozen=True)
-class Outcome:
-    """The metrics of a run, and why it failed."""
+class KeeperTask(Task):
+    """A task with the metrics of its last run. It counts as failing until its first success."""
 
-    metrics: tuple[MetricFamily, ...] = ()
-    failure: str = ""
+    def __init__(self, work: KeeperWork) -> None:
+        super().__init__(work.name, lambda: self._collect(work), INTERVAL_S)
+        self.failure = "not finished yet"
+        self.metrics: Sequence[MetricFamily] = ()
 
-
-class Runner:
-    """Runs one task, and logs each new failure and the recovery."""
-
-    def __init__(self, task: Task) -> None:
-        self.task = task
-        self.outcome = Outcome(failure="not finished yet")
-
-    def repeat(self, stop: threading.Event) -> None:
-        """Run the task at once, and then after each interval until ``stop`` is set."""
-        self.run_once()
-        while not stop.wait(INTERVAL_S):
-            self.run_once()
-
-    def run_once(self) -> None:
-        """Run the task, and replace the outcome."""
-        metrics: list[MetricFamily] = []
-        failure = ""
+    def _collect(self, work: KeeperWork) -> None:
+        metrics = []
         try:
-            for family in self.task.run():
+            for family in work.run():
                 metrics.append(family)  # noqa: PERF402 - the metrics must outlast an exception
-        except ProgramError as error:
-            failure = str(error)
-        except Exception as error:  # noqa: BLE001 - an unexpected object must not end the thread
-            log_bug(self.task.name, error)
-            failure = type(error).__name__
-        if failure and failure != self.outcome.failure:
-            log_event("task_failed", task=self.task.name, error=failure)
-        elif self.outcome.failure and not failure:
-            log_event("task_works", task=self.task.name)
-        self.outcome = Outcome(tuple(metrics), failure)
+        finally:
+            self.metrics = metrics
 
 
 def create_gauge(name: str, text: str, value: float, **labels: str) -> MetricFamily:
@@ -69,13 +44,15 @@ def create_gauge(name: str, text: str, value: float, **labels: str) -> MetricFam
     return MetricFamily(name, "gauge", text, [(tuple(labels.items()), value)])
 
 
-def format_metrics(datacenter: str, runners: Sequence[Runner]) -> str:
+def format_metrics(datacenter: str, tasks: Sequence[KeeperTask]) -> str:
     """Return the metrics of all tasks, with the datacenter in the label ``src_cluster``."""
-    outcomes = {runner.task.name: runner.outcome for runner in runners}
-    failing = [((("task", name),), int(bool(outcome.failure))) for name, outcome in outcomes.items()]
-    families = [MetricFamily("meshkit_keeper_task_failing", "gauge", "1 if the task's last run failed.", failing)]
-    for outcome in outcomes.values():
-        families.extend(outcome.metrics)
+    failing = [((("task", task.name),), int(bool(task.failure))) for task in tasks]
+    families = [
+        MetricFamily("meshkit_keeper_task_failing", "gauge", "1 if the task's last run failed.", failing),
+        count_failures("meshkit_keeper_failures_total", tasks),
+    ]
+    for task in tasks:
+        families.extend(task.metrics)
     return prometheus.format_metrics(_add_source(family, datacenter) for family in families)
 
 

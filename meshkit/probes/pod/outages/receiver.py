@@ -16,6 +16,7 @@ from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.pod import client
 from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.transport import ServerVerification
 from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.pod.outages.messages import Message
 
@@ -36,7 +37,7 @@ class Receiver:
 
     webhook: Webhook
     url: SplitResult
-    trust: client.ServerVerification | None
+    trust: ServerVerification | None
 
     @classmethod
     def parse(cls, webhook: Webhook, secret: Mapping[str, Any]) -> Receiver:

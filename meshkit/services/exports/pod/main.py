@@ -6,18 +6,18 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
-from http.client import HTTPException
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.base.model.shared_exposure import CONTROLLER_PORT, SharedExposure, expose_controllers
+from meshkit.base.pod import prometheus
 from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.kubernetes import ApiClient, find_server
-from meshkit.base.pod.log import log_bug, log_event
 from meshkit.base.pod.server import Page, create_server, create_text_page
+from meshkit.base.pod.tasks import Task, count_failures
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.exports.pod import exchange
 from meshkit.services.exports.pod.documents import Entry, Problem
@@ -38,7 +38,39 @@ MAX_POLLS_PER_S = 10
 PATIENCE_S = 20.0
 """The time after which a failing task makes the controller unready, and a silent cluster becomes a problem."""
 
-PASS = "reconcile"  # noqa: S105 - the name of a task
+
+class ControllerTask(Task):
+    """A task of the controller, which shares its planning and those errors with meshkit's commands."""
+
+    expected_errors = (*Task.expected_errors, MeshkitError)
+
+
+class ClusterTask(ControllerTask):
+    """Polls the controller of another cluster. ``entries`` is None until its first answer."""
+
+    def __init__(self, controller: Controller, cluster: str, exposure: SharedExposure, pause_s: float) -> None:
+        super().__init__(f"cluster {cluster}", self._poll, pause_s)
+        self.entries: Sequence[Entry] | None = None
+        self.silence: Problem | None = None
+        self._controller = controller
+        self._cluster = cluster
+        self._exposure = exposure
+        self._subscriber = exchange.Subscriber(cluster)
+
+    def publish(self, _error: Exception | None, /) -> None:
+        """Start a pass when the cluster becomes silent, or answers again."""
+        failure = self.get_lasting_failure(PATIENCE_S)
+        if bool(failure) != bool(self.silence):
+            text = f"changes of the exports in {self._cluster} don't arrive: {failure}"
+            self.silence = Problem(self._exposure.full_name, "ClusterSilent", text, is_error=True) if failure else None
+            self._controller.changed.set()
+
+    def _poll(self) -> float:
+        entries = self._subscriber.poll(self._controller.get_address(self._exposure.import_name))
+        if entries is not None:
+            self.entries = entries
+            self._controller.changed.set()
+        return _get_poll_s(len(self._controller.peers))
 
 
 class Controller:
@@ -48,129 +80,94 @@ class Controller:
         self.publisher = exchange.Publisher()
         self._api = api
         self._reconciler = Reconciler(api, self.publisher.publish)
-        self._changed = threading.Event()
+        self.changed = threading.Event()
         self._found: dict[str, Sequence[Manifest]] = {}
-        self._peers: dict[str, SharedExposure] = {}
-        self._answers: dict[str, Sequence[Entry]] = {}
-        self._silences: dict[str, Problem] = {}
-        self._errors: dict[str, tuple[float, str]] = {}
+        self.peers: Mapping[str, ClusterTask] = {}
+        self._watches = [ControllerTask(name, partial(self._follow, name), RETRY_S) for name in WATCHES]
+        self._passes = ControllerTask("reconcile", self._reconcile, PAUSE_S)
+        self._wait_s = IDLE_S
         self._has_passed = False
 
     def run(self) -> None:
-        """Start the watches, and run a pass after each change. The first one waits until all watches have listed."""
-        for name in WATCHES:
-            _start(partial(self._keep_watching, name))
-        wait_s = IDLE_S
-        while True:
-            self._changed.wait(wait_s)
-            self._changed.clear()
-            if len(self._found) < len(WATCHES):
-                continue
-            before = self._reconciler.failures
-            if not self._attempt(PASS, self._run_pass) or self._reconciler.failures != before:
-                wait_s = RETRY_S
-            else:
-                wait_s = REFUSED_S if before or self._reconciler.has_deferred else IDLE_S
-            time.sleep(PAUSE_S)
+        """Start the watches, and run a pass after each change. Stop all tasks at the end."""
+        for task in self._watches:
+            task.start()
+        try:
+            self._passes.repeat()
+        finally:
+            for task in (*self._watches, *self.peers.values()):
+                task.stop()
 
     def get_readiness(self, _query: Mapping[str, str]) -> Page:
         """Return an error while the controller can't follow its own cluster, so that checks and alerts notice."""
-        errors = [f"{name}: {text}" for name in (PASS, *WATCHES) if (text := self._get_lasting_error(name))]
+        tasks = (self._passes, *self._watches)
+        errors = [f"{task.name}: {text}" for task in tasks if (text := task.get_lasting_failure(PATIENCE_S))]
         is_ready = self._has_passed and not errors
         return create_text_page("\n".join(errors), HTTPStatus.OK if is_ready else HTTPStatus.SERVICE_UNAVAILABLE)
+
+    def get_metrics(self, _query: Mapping[str, str]) -> Page:
+        """Return the failures of all tasks."""
+        tasks = (self._passes, *self._watches, *self.peers.values())
+        return create_text_page(prometheus.format_metrics([count_failures("meshkit_controller_failures_total", tasks)]))
+
+    def get_address(self, service: str) -> str:
+        """Return the address of another controller's Service, so that the exchange needs no DNS."""
+        found = next((each for each in self._found["import services"] if get_name(each) == service), None)
+        if found is None:
+            raise ProgramError(f"Service {service} not created yet")
+        return f"{found['spec']['clusterIP']}:{CONTROLLER_PORT}"
+
+    def _reconcile(self) -> None:
+        """Wait until a pass is due, and run it. The first one needs the lists of all watches."""
+        self.changed.wait(self._wait_s)
+        self.changed.clear()
+        if len(self._found) < len(WATCHES):
+            return
+        before = self._reconciler.failures
+        self._wait_s = RETRY_S  # also applies if the pass raises an error
+        self._run_pass()
+        if self._reconciler.failures == before:
+            self._wait_s = REFUSED_S if before or self._reconciler.has_deferred else IDLE_S
 
     def _run_pass(self) -> None:
         settings = self._reconciler.read_settings()
         self._update_peers(settings)
-        silences = list(self._silences.values())
-        self._reconciler.run(settings, dict(self._found), dict(self._answers), silences, time.time())
+        answers = {name: peer.entries for name, peer in self.peers.items() if peer.entries is not None}
+        silences = [silence for peer in self.peers.values() if (silence := peer.silence)]
+        self._reconciler.run(settings, dict(self._found), answers, silences, time.time())
         self._has_passed = True
 
     def _update_peers(self, settings: ControllerSettings) -> None:
-        before = self._peers
+        before = self.peers
         exposures = zip(settings.clusters, expose_controllers(settings.clusters, settings.zone), strict=True)
-        self._peers = {name: before.get(name, each) for name, each in exposures if name != settings.site.datacenter}
-        for name in self._peers.keys() - before.keys():
-            _start(partial(self._keep_polling, name, self._peers[name]))
+        others = {name: each for name, each in exposures if name != settings.site.datacenter}
+        pause_s = _get_poll_s(len(others))
+        self.peers = {name: before.get(name) or ClusterTask(self, name, each, pause_s) for name, each in others.items()}
+        for name in self.peers.keys() - before.keys():
+            self.peers[name].start()
+        for name in before.keys() - self.peers.keys():
+            before[name].stop()
 
-    def _keep_watching(self, name: str) -> None:
+    def _follow(self, name: str) -> Iterator[None]:
         watch = WATCHES[name]
+        for found in self._api.follow(build_path(watch.kind, watch.namespace), watch.trim, **watch.selectors):
+            self._found[name] = found
+            self.changed.set()
+            yield
 
-        def follow() -> None:
-            for found in self._api.follow(build_path(watch.kind, watch.namespace), watch.trim, **watch.selectors):
-                self._found[name] = found
-                self._report(name, "")
-                self._changed.set()
 
-        while True:
-            self._attempt(name, follow)
-            time.sleep(RETRY_S)
-
-    def _keep_polling(self, cluster: str, exposure: SharedExposure) -> None:
-        task = f"cluster {cluster}"
-        poll = partial(self._poll, cluster, exposure.import_name, exchange.Subscriber(cluster))
-        while self._peers.get(cluster) is exposure:
-            self._attempt(task, poll)
-            error = self._get_lasting_error(task)
-            if error and cluster not in self._silences:
-                text = f"changes of the exports in {cluster} don't arrive: {error}"
-                self._silences[cluster] = Problem(exposure.full_name, "ClusterSilent", text, is_error=True)
-                self._changed.set()
-            elif not error and cluster in self._silences:
-                del self._silences[cluster]
-                self._changed.set()
-            time.sleep(max(POLL_S, len(self._peers) / MAX_POLLS_PER_S))
-        self._answers.pop(cluster, None)
-        self._silences.pop(cluster, None)
-        self._errors.pop(task, None)
-        self._changed.set()
-
-    def _poll(self, cluster: str, service: str, subscriber: exchange.Subscriber) -> None:
-        """Ask for a cluster's entries. Use the Service's address, so that the exchange needs no DNS."""
-        found = next((each for each in self._found["import services"] if get_name(each) == service), None)
-        if found is None:
-            raise ProgramError(f"Service {service} not created yet")
-        if (entries := subscriber.poll(f"{found['spec']['clusterIP']}:{CONTROLLER_PORT}")) is not None:
-            self._answers[cluster] = entries
-            self._changed.set()
-
-    def _attempt(self, name: str, task: Callable[[], None]) -> bool:
-        """Run a task once, store its error, and return whether it has succeeded."""
-        text = ""
-        try:
-            task()
-        except (OSError, ProgramError, MeshkitError) as error:
-            text = str(error) or type(error).__name__
-        except HTTPException as error:  # its message can contain a part of the response
-            text = type(error).__name__
-        except Exception as error:  # noqa: BLE001 - no task may end
-            text = type(error).__name__
-            log_bug(name, error)
-        self._report(name, text)
-        return not text
-
-    def _report(self, name: str, error: str) -> None:
-        since, before = self._errors.get(name, (time.monotonic(), ""))
-        if error and error != before:
-            self._errors[name] = (since, error)
-            log_event("failed", task=name, error=error)
-        elif before and not error:
-            del self._errors[name]
-            log_event("recovered", task=name)
-
-    def _get_lasting_error(self, name: str) -> str:
-        since, error = self._errors.get(name, (0.0, ""))
-        return error if time.monotonic() - since > PATIENCE_S else ""
+def _get_poll_s(peers: int) -> float:
+    return max(POLL_S, peers / MAX_POLLS_PER_S)
 
 
 def main() -> None:
     """Run the controller until SIGTERM. It may end at any moment."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     controller = Controller(ApiClient(find_server()))
-    pages = {exchange.PATH: controller.publisher.get_page, "/ready": controller.get_readiness}
-    _start(create_server("", CONTROLLER_PORT, pages).serve_forever)
+    pages = {
+        exchange.PATH: controller.publisher.get_page,
+        "/ready": controller.get_readiness,
+        "/metrics": controller.get_metrics,
+    }
+    threading.Thread(target=create_server("", CONTROLLER_PORT, pages).serve_forever, name="pages", daemon=True).start()
     controller.run()
-
-
-def _start(task: Callable[[], None]) -> None:
-    threading.Thread(target=task, daemon=True).start()

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from meshkit.base.kubernetes import Manifest, find_difference
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.base.pod.errors import StatusError
-from meshkit.base.pod.kubernetes import APPLY, ApiClient
+from meshkit.base.pod.kubernetes import APPLY, ApiClient, ignore_absence
 from meshkit.base.pod.log import log_event
 from meshkit.clusters.backends.kube_paths import build_path
 from meshkit.services.expose.planning.objects import is_current
@@ -33,9 +33,7 @@ class Writer:
 
     def read(self, kind: str, name: str) -> Manifest | None:
         """Return an object of the controller's namespace, if it exists."""
-        with _ignore_absence():
-            return self._api.request("GET", build_path(kind, SHARED_NAMESPACE, name))
-        return None
+        return self._api.find(build_path(kind, SHARED_NAMESPACE, name))
 
     def apply(self, wanted: Manifest, found: Manifest | None) -> Manifest:
         """Return the up-to-date object. If ``found`` has a resourceVersion, fail if the object has changed since."""
@@ -52,13 +50,13 @@ class Writer:
     def set_status(self, kind: str, found: Manifest, status: Manifest) -> None:
         """Replace the status of an object, unless it was deleted."""
         if find_difference(status, found.get("status")):
-            with _ignore_absence(), self._pause_after_errors(found):
+            with ignore_absence(), self._pause_after_errors(found):
                 self._api.request("PATCH", f"{_get_path(kind, found)}/status?{OPTIONS}", {"status": status})
 
     def delete(self, kind: str, found: Manifest) -> None:
         """Delete an object, if it still exists."""
         path = _get_path(kind, found)
-        with _ignore_absence(), self._pause_after_errors(found):
+        with ignore_absence(), self._pause_after_errors(found):
             self._api.request("DELETE", f"{path}?{OPTIONS}")
             log_event("deleted", path=path)
 
@@ -74,15 +72,6 @@ class Writer:
         except StatusError as error:
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR and namespace != SHARED_NAMESPACE:
                 self._stalled[namespace] = (time.monotonic() + STALL_S, str(error))
-            raise
-
-
-@contextmanager
-def _ignore_absence() -> Iterator[None]:
-    try:
-        yield
-    except StatusError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
             raise
 
 

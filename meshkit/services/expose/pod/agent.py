@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import base64
 import json
-import sys
-import threading
 import time
-from collections.abc import Callable
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from http.client import HTTPException
 
-from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.log import log_bug
+from meshkit.base.pod.errors import RequestError
+from meshkit.base.pod.log import log_event
+from meshkit.base.pod.tasks import Task, Work
 from meshkit.services.expose.pod import counters, endings, envoy, readers, self_tests, silent_pods
 from meshkit.services.expose.pod.cache import CacheUpdater
 from meshkit.services.expose.pod.catalog_entry import Registrar
@@ -22,6 +20,7 @@ from meshkit.services.expose.pod.consul_reader import ConsulReader
 from meshkit.services.expose.pod.counter_reader import CounterReader
 from meshkit.services.expose.pod.failing_pods import PodComparer
 from meshkit.services.expose.pod.hosts import HostChecker
+from meshkit.services.expose.pod.issuer_keys import KeyReader
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY, RULES
 from meshkit.services.expose.pod.peers import PeerReport
 from meshkit.services.expose.pod.state import SharedState
@@ -36,7 +35,25 @@ FIRST_POLLS = 3
 LEAVE_S = 5.0
 """The time in which kube-proxy and ingress controllers stop sending new connections to a terminating pod."""
 
-Task = Callable[[], None]
+
+class ProxyTask(Task):
+    """A task whose error is part of the shared state."""
+
+    def __init__(self, state: SharedState, name: str, work: Work, pause_s: float = POLL_S) -> None:
+        super().__init__(name, work, pause_s, max_retry_s=pause_s + RETRY_S)
+        self._state = state
+
+    def run_once(self) -> float:
+        """Run the work. Return a short pause until all sources have been read once, so that the pod starts quickly."""
+        pause_s = super().run_once()
+        if self._state.get().view.is_complete:
+            return pause_s
+        return RETRY_S if self.failure else SHORT_PAUSE_S
+
+    def publish(self, _error: Exception | None, /) -> None:
+        """Store or remove the task's error."""
+        if self.failure != self._state.get().errors.get(self.name, ""):
+            self._state.set_error(self.name, self.failure)
 
 
 class Agent:
@@ -44,25 +61,26 @@ class Agent:
 
     def __init__(self) -> None:
         self.state = SharedState()
+        self.tasks: list[Task] = []
 
     def start(self) -> None:
         """Start all tasks."""
         state = self.state
-        watches: dict[str, Task] = {
+        watches: dict[str, Work] = {
             "config": self._watch_config,
             "rules": self._watch_rules,
             "credentials": self._watch_credentials,
             "endpoints": self._watch_endpoints,
             "log": partial(self._follow_log, endings.LogReader()),
         }
-        polls: dict[str, Task] = {
+        polls: dict[str, Work] = {
             "consul": ConsulReader(state),
             "cache": CacheUpdater(state),
             "registration": Registrar(state),
             "dns": partial(readers.resolve_peers, state),
             "gateways": partial(silent_pods.resolve_gateways, state),
             "hosts": HostChecker(state),
-            "jwt": readers.KeyReader(state),
+            "jwt": KeyReader(state),
             "counters": CounterReader(state),
             "services": readers.ServiceReader(state),
             "objects": readers.ObjectChecker(),
@@ -71,13 +89,14 @@ class Agent:
             "answers": PodComparer(state),
             "siblings": Withdrawer(state),
         }
-        loops: dict[str, Task] = {
+        loops: dict[str, Work] = {
             "envoy": partial(self._configure_envoy, Configurator(state, self._start_watcher)),
             "pods": self._check_pods,
         }
-        for tasks, pause_s in ((watches, SHORT_PAUSE_S), (polls, POLL_S), (loops, 0)):
-            for name, task in tasks.items():
-                threading.Thread(target=self._repeat, args=(name, task, pause_s), name=name, daemon=True).start()
+        for group, pause_s in ((watches, SHORT_PAUSE_S), (polls, POLL_S), (loops, 0)):
+            self.tasks += [ProxyTask(state, name, work, pause_s) for name, work in group.items()]
+        for task in self.tasks:
+            task.start()
 
     def is_ready(self) -> bool:
         """Return whether the proxy has started and not withdrawn. It stays ready during outages, to fail over."""
@@ -98,84 +117,56 @@ class Agent:
         """Ask clients to reconnect to other pods, and wait for their requests. The pod's grace period is the limit."""
         self.state.record(is_ending=True)
         time.sleep(LEAVE_S)
-        with suppress(OSError, HTTPException):
+        with suppress(RequestError):
             envoy.request_admin("/healthcheck/fail", "POST")
             time.sleep(POLL_S)
             while counters.count_open() or _has_mesh_connections():
                 time.sleep(RETRY_S)
 
-    def run_task(self, name: str, task: Task) -> bool:
-        """Run a task once, store its error, and return whether it has succeeded."""
-        try:
-            task()
-        except (OSError, ProgramError) as error:
-            self._report(name, str(error))
-        except HTTPException as error:  # its message can contain a part of the response
-            self._report(name, type(error).__name__)
-        except Exception as error:  # noqa: BLE001 - no task may end
-            self._report(name, type(error).__name__)
-            log_bug(name, error)
-        else:
-            self._report(name, "")
-            return True
-        return False
-
-    def _repeat(self, name: str, task: Task, pause_s: float) -> None:
-        while True:
-            if not self.run_task(name, task):
-                time.sleep(RETRY_S)
-            time.sleep(pause_s if self.state.get().view.is_complete else SHORT_PAUSE_S)
-
-    def _report(self, name: str, error: str) -> None:
-        if error != self.state.get().errors.get(name, ""):
-            self.state.set_error(name, error)
-            sys.stderr.write(f"{name}: {error or 'works again'}\n")
-
-    def _configure_envoy(self, configurator: Configurator) -> None:
+    def _configure_envoy(self, configurator: Configurator) -> Iterator[None]:
         while True:
             configurator.apply()
-            self._report("envoy", "")
+            yield
             configurator.wait()
 
     def _start_watcher(self, identity: str, report: PeerReport) -> None:
-        watch = partial(readers.watch_peer, self.state, identity, report)
-        threading.Thread(target=watch, name="peer", daemon=True).start()
+        readers.PeerTask(self.state, identity, report).start()
 
-    def _check_pods(self) -> None:
+    def _check_pods(self) -> Iterator[None]:
         check = silent_pods.PodChecker(self.state)
         while True:
             before = self.state.get().view.silent_pods
             check()
             after = self.state.get().view.silent_pods
             if after != before:
-                listed = ", ".join(sorted(address for address, _ in after))
-                sys.stderr.write(f"gateways and proxies that don't respond: {listed or 'none'}\n")
-            self._report("pods", "")
+                log_event("silent_pods", addresses=sorted(address for address, _ in after))
+            yield
             time.sleep(silent_pods.INTERVAL_S)
 
-    def _follow_log(self, reader: endings.LogReader) -> None:
+    def _follow_log(self, reader: endings.LogReader) -> Iterator[None]:
         for _ in reader.follow():
             self.state.record(endings=reader.keep_ports(self.state.get().view.keys))
+            yield
 
-    def _watch_config(self) -> None:
+    def _watch_config(self) -> Iterator[None]:
         for data in readers.watch_data("ConfigMap", PROXY, CONFIG_KEY):
             self.state.update_view(config=json.loads(data[CONFIG_KEY]))
-            self._report("config", "")
+            yield
 
-    def _watch_rules(self) -> None:
+    def _watch_rules(self) -> Iterator[None]:
         for data in readers.watch_data("ConfigMap", RULES, CONFIG_KEY):
             self.state.update_view(rules=json.loads(data[CONFIG_KEY]))
-            self._report("rules", "")
+            yield
 
-    def _watch_credentials(self) -> None:
+    def _watch_credentials(self) -> Iterator[None]:
         for data in readers.watch_data("Secret", PROXY, "token", "ca.crt"):
             self.state.update_view(credentials={key: base64.b64decode(value).decode() for key, value in data.items()})
-            self._report("credentials", "")
+            yield
 
-    def _watch_endpoints(self) -> None:
+    def _watch_endpoints(self) -> Iterator[None]:
         for found in readers.watch_slices():
             self.state.update_view(slices=found)
-            self._report("endpoints", "")
+            yield
 
 
 def _has_mesh_connections() -> bool:

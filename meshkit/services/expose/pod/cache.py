@@ -43,15 +43,16 @@ class CacheUpdater:
         except StatusError as error:
             if error.status == HTTPStatus.CONFLICT:  # another replica was faster, so the next call compares again
                 return
-            if error.status == HTTPStatus.NOT_FOUND:
-                raise ProgramError(f"Secret {CACHE} {MISSING}") from error
             raise
         self._compared = own
         self._due = time.monotonic() + INTERVAL_S
 
     def _update(self, identity: str, own: ConsulValues | None) -> None:
         api = kubernetes.ApiClient(kubernetes.find_server())
-        secret = api.get_object("api/v1", "secrets", CACHE)
+        path = api.get_path("api/v1", f"secrets/{CACHE}")
+        secret = api.find(path)
+        if secret is None:
+            raise ProgramError(f"Secret {CACHE} {MISSING}")
         data = secret.get("data") or {}
         stored = consul_values.decode(data, identity)
         is_fresh = own is not None and 0 <= time.time() - own.read_at < FRESH_S
@@ -63,5 +64,5 @@ class CacheUpdater:
         wanted = consul_values.merge(stored, own) if stored else own
         if wanted != stored or not consul_values.has_equal_copies(data):
             metadata = {"resourceVersion": secret["metadata"]["resourceVersion"]}
-            api.patch_object("api/v1", "secrets", CACHE, {"metadata": metadata, "data": consul_values.encode(wanted)})
+            api.request("PATCH", path, {"metadata": metadata, "data": consul_values.encode(wanted)})
             self._state.record(cached=wanted)

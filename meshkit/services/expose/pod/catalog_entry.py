@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from contextlib import closing
 
+from meshkit.base.pod.consul import ConsulConnection
 from meshkit.base.pod.errors import ProgramError
-from meshkit.services.expose.pod.consul_api import ConsulApi
+from meshkit.services.expose.pod import consul_api
 from meshkit.services.expose.pod.names import MESH_PORT, PROXY
 from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.task_errors import MISSING
@@ -45,15 +46,15 @@ class Registrar:
         if address == "None":
             raise ProgramError(f"Service {PROXY} {MISSING}")
         try:
-            with closing(ConsulApi(view)) as api:
+            with closing(consul_api.connect(view)) as api:
                 _register(api, view.config["identity"], address)
-        except (OSError, ProgramError):
+        except ProgramError:
             if "consul" not in self._state.get().errors:  # otherwise, that task reports the cause
                 raise
         self._due = time.monotonic() + INTERVAL_S
 
 
-def _register(api: ConsulApi, identity: str, address: str) -> None:
+def _register(api: ConsulConnection, identity: str, address: str) -> None:
     found = api.request("GET", f"/v1/catalog/service/{identity}")
     if all((each["ServiceAddress"], each["ServicePort"]) != (address, MESH_PORT) for each in found):
         for write in create_writes(identity, address):

@@ -7,10 +7,10 @@ replicates without such reads, so it can store the primary's old data. The prima
 from __future__ import annotations
 
 from contextlib import closing
-from http.client import HTTPException
 
-from meshkit.base.pod.errors import ProgramError, StatusError
-from meshkit.services.expose.pod.consul_api import ConsulApi
+from meshkit.base.pod.consul import ConsulConnection
+from meshkit.base.pod.errors import ProgramError
+from meshkit.services.expose.pod import consul_api
 from meshkit.services.expose.pod.consul_values import Intentions
 from meshkit.services.expose.pod.view import View
 
@@ -26,24 +26,23 @@ class UnconfirmedError(ProgramError):
     """The primary is unreachable, or refuses the request."""
 
 
-def read(api: ConsulApi, identity: str, datacenter: str = "") -> Intentions:
+def read(api: ConsulConnection, identity: str, datacenter: str = "") -> Intentions:
     """Return the intentions that a datacenter stores (default: the proxy's own)."""
     path = f"/v1/connect/intentions/match?by=destination&name={identity}&consistent"
     rules = api.request("GET", f"{path}&dc={datacenter}" if datacenter else path)[identity] or ()
     return tuple((each["SourceName"], each.get("Action", "")) for each in rules if not each.get("SourcePeer"))
 
 
-def confirm(api: ConsulApi, view: View, local: Intentions) -> Intentions:
+def confirm(api: ConsulConnection, view: View, local: Intentions) -> Intentions:
     """Return the primary's intentions. Raise StatusError during its replay, and UnconfirmedError if it fails."""
     primary = api.request("GET", "/v1/acl/replication")["SourceDatacenter"]
     if not primary:
         return local
     try:
-        with closing(ConsulApi(view, PRIMARY_TIMEOUT_S)) as remote:
+        with closing(consul_api.connect(view, PRIMARY_TIMEOUT_S)) as remote:
             remote.request("GET", f"{ROOTS}&dc={primary}")
             return read(remote, view.config["identity"], primary)
-    except (OSError, HTTPException, StatusError) as error:
+    except ProgramError as error:
         if REPLAYING in str(error):
             raise
-        reason = type(error).__name__ if isinstance(error, HTTPException) else error
-        raise UnconfirmedError(f"can't confirm new permissions with the primary {primary}: {reason}") from error
+        raise UnconfirmedError(f"can't confirm new permissions with the primary {primary}: {error}") from error

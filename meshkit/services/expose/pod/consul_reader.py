@@ -6,9 +6,9 @@ import time
 from contextlib import closing
 from datetime import datetime
 
+from meshkit.base.pod.consul import ConsulConnection
 from meshkit.base.pod.errors import ProgramError, StatusError
-from meshkit.services.expose.pod import consul_intentions, task_errors
-from meshkit.services.expose.pod.consul_api import ConsulApi
+from meshkit.services.expose.pod import consul_api, consul_intentions, task_errors
 from meshkit.services.expose.pod.consul_values import EMPTY, ConsulValues, Intentions, Leaf, choose_leaf, restrict
 from meshkit.services.expose.pod.state import SharedState
 
@@ -43,7 +43,7 @@ class ConsulReader:
                 self._use_cache()
             return
         try:
-            with closing(ConsulApi(view)) as api:
+            with closing(consul_api.connect(view)) as api:
                 unconfirmed = self._read_access(api)
                 if time.monotonic() >= self._leaf_at:
                     self._read_leaf(api, view.config["identity"])
@@ -54,7 +54,7 @@ class ConsulReader:
         if unconfirmed:
             raise ProgramError(unconfirmed)
 
-    def _read_access(self, api: ConsulApi) -> str:
+    def _read_access(self, api: ConsulConnection) -> str:
         """Update the roots and the intentions. Return the reason if a permission doesn't apply yet."""
         began = time.time()
         trust_domain, roots = _read_roots(api)
@@ -74,7 +74,7 @@ class ConsulReader:
             raise ProgramError(task_errors.NO_CA)
         return unconfirmed
 
-    def _read_intentions(self, api: ConsulApi, trust_domain: str, began: float) -> tuple[Intentions, float, str]:
+    def _read_intentions(self, api: ConsulConnection, trust_domain: str, began: float) -> tuple[Intentions, float, str]:
         """Return the intentions to apply, their time, and the reason if they lack a permission of the datacenter.
 
         Unchanged intentions keep their time. They may be outdated, and must not replace another replica's denial.
@@ -106,7 +106,7 @@ class ConsulReader:
         cached = self._state.get().cached
         return cached if cached and cached != EMPTY and trust_domain in ("", cached.trust_domain) else None
 
-    def _read_leaf(self, api: ConsulApi, identity: str) -> None:
+    def _read_leaf(self, api: ConsulConnection, identity: str) -> None:
         try:
             found = api.request("GET", f"/v1/agent/connect/ca/leaf/{identity}")
         except StatusError as error:
@@ -142,7 +142,7 @@ class ConsulReader:
         self._state.update_view(leaf=choose_leaf(view.leaf, cached.leaf))
 
 
-def _read_roots(api: ConsulApi) -> tuple[str, str]:
+def _read_roots(api: ConsulConnection) -> tuple[str, str]:
     """Return the trust domain and the roots. The roots are empty if the datacenter has no CA yet."""
     try:
         found = api.request("GET", consul_intentions.ROOTS)

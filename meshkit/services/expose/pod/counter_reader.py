@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from http.client import HTTPException
 
+from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import envoy, handshakes, outcomes, refusals, self_tests
 from meshkit.services.expose.pod.names import READY
 from meshkit.services.expose.pod.state import SharedState, Snapshot
@@ -28,7 +28,7 @@ class CounterReader:
         """Read the counters once."""
         try:
             found = envoy.read_stats(PATTERN, "Counters")
-        except (OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
+        except RequestError:  # the status page reports an Envoy that doesn't respond
             return
         snapshot = self._state.get()
         ports = [(each, _list_used_clusters(snapshot, each)) for each in snapshot.applied.view.imports]

@@ -17,6 +17,9 @@ from meshkit.services.expose.pod.names import COUNTERS, READY
 from meshkit.services.expose.pod.status import ProxyStatus
 from meshkit.services.expose.pod.view import Export, Import, Json, View
 
+READ_S = 10.0
+"""The time for Envoy's largest page, which has all histograms. Prometheus waits as long by default."""
+
 PATTERN = (
     r"^server\.uptime$|^cluster\.((to|tunnel)\.[^.]+\.\d+\.[^.]+|app\.[^.]+\.\d+)\."
     r"(upstream_rq_(completed|total|5xx|time)|upstream_cx_([rt]x_bytes_total|connect_attempts_exceeded)|grpc\.\w+)$"
@@ -37,7 +40,7 @@ def read_stats() -> Json:
     """Return Envoy's values by name. A histogram is a list of times in milliseconds with their counts."""
     query = urlencode({"format": "json", "histogram_buckets": "detailed", "filter": PATTERN})
     found = {}
-    for entry in json.loads(envoy.request_admin(f"/stats?usedonly&{query}"))["stats"]:
+    for entry in json.loads(envoy.request_admin(f"/stats?usedonly&{query}", timeout_s=READ_S))["stats"]:
         if "name" in entry:
             found[entry["name"]] = entry["value"]
         for each in entry.get("histograms", {}).get("details", ()):

@@ -7,12 +7,13 @@ import json
 import os
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cache
-from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from urllib.parse import urlencode
 
+from meshkit.base.pod import client
+from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import chains, endings, envoy_access_log
 from meshkit.services.expose.pod.envoy_clusters import create_clusters
 from meshkit.services.expose.pod.envoy_http import RUNTIME, create_jwt_filter
@@ -33,6 +34,10 @@ OPTIONS = (*endings.LOG_OPTIONS, "--drain-strategy", "immediate", "--drain-time-
 LOAD_S = 1.0
 LOAD_POLL_S = 0.05
 """How long new files wait until Envoy has loaded the last ones, and how often the agent asks."""
+
+ADMIN_S = 3.0
+MAX_PAGE_BYTES = 256 << 20
+"""The limits for a page of the admin interface. The statistics grow with the number of ports."""
 
 SWEEP_S = 3.0
 """The time between two searches for unused chains."""
@@ -109,7 +114,7 @@ class Files:
     def wait_until_loaded(self) -> None:
         """Give Envoy time for the written files. Otherwise, it could read the next routes before their clusters."""
         deadline = time.monotonic() + LOAD_S
-        with suppress(OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
+        with suppress(RequestError):  # the status page reports an Envoy that doesn't respond
             while self._awaited != self._versions and find_unapplied(self._versions) and time.monotonic() < deadline:
                 time.sleep(LOAD_POLL_S)
         self._awaited = self.get_versions()
@@ -117,7 +122,7 @@ class Files:
     def has_unused_chains(self) -> bool:
         """Return whether an update would free replaced chains. Ask Envoy if that is due."""
         if self._chains.replaced and time.monotonic() >= self._sweep_at:
-            with suppress(OSError, HTTPException):
+            with suppress(RequestError):
                 self._chains.add_reading(self._read_chains())
             self._sweep_at = time.monotonic() + SWEEP_S
         return bool(self._chains.unused)
@@ -178,11 +183,10 @@ def _create_overload_manager(memory_bytes: int) -> Json:
     }
 
 
-def request_admin(path: str, method: str = "GET") -> bytes:
-    """Return a page of Envoy's admin interface. Raise OSError or HTTPException if Envoy doesn't respond."""
-    with closing(HTTPConnection("127.0.0.1", ADMIN_PORT, timeout=3)) as connection:
-        connection.request(method, path)
-        return connection.getresponse().read()
+def request_admin(path: str, method: str = "GET", *, timeout_s: float = ADMIN_S) -> bytes:
+    """Return a page of Envoy's admin interface. Raise RequestError if Envoy doesn't respond."""
+    url = f"http://127.0.0.1:{ADMIN_PORT}{path}"
+    return client.request(url, method, timeout_s=timeout_s, limit=MAX_PAGE_BYTES).body
 
 
 @cache

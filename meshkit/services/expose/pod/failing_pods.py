@@ -10,9 +10,9 @@ import time
 from collections import deque
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from http.client import HTTPException
 from typing import NamedTuple
 
+from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import envoy, pod_counts
 from meshkit.services.expose.pod.envoy_applications import can_compare_pods
 from meshkit.services.expose.pod.pod_counts import Counts, add_up, is_clearly_worse, is_worse
@@ -140,7 +140,7 @@ class PodComparer:
         pods = {each["key"]: view.find_endpoints(each) for each in view.exports if can_compare_pods(view, each)}
         try:
             stats = envoy.read_stats(pod_counts.PATTERN, "All") if pods else {}
-        except (OSError, HTTPException):  # the status page reports an Envoy that doesn't respond
+        except RequestError:  # the status page reports an Envoy that doesn't respond
             return
         self._ports = {key: self._ports.get(key) or PodComparison() for key in pods}
         avoided = {}

@@ -90,10 +90,15 @@ def create_families(
         points.append(("meshkit_proxy_withdrawn", (), 1))
     elif has_started:
         points += [point for port in view.imports for point in _describe_port(view, status, port)]
-    place = (("src_cluster", view.config.get("datacenter", "")), ("src_namespace", view.config.get("namespace", "")))
+    place = get_source(view)
     for name, text in GAUGES.items():
         values = [((*place, *labels), value) for each, labels, value in points if each == name]
         yield MetricFamily(name, "gauge", text, values)
+
+
+def get_source(view: View) -> Labels:
+    """Return the labels with the proxy's cluster and namespace."""
+    return ("src_cluster", view.config.get("datacenter", "")), ("src_namespace", view.config.get("namespace", ""))
 
 
 def _describe_port(view: View, status: ProxyStatus | None, port: Import) -> Iterator[Point]:

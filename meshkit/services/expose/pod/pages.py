@@ -6,10 +6,11 @@ import threading
 from collections.abc import Mapping
 from functools import partial
 from http import HTTPStatus
-from http.client import HTTPException
 
 from meshkit.base.pod import prometheus
+from meshkit.base.pod.errors import RequestError
 from meshkit.base.pod.server import Handler, Page, Server, create_json_page, create_text_page
+from meshkit.base.pod.tasks import count_failures
 from meshkit.services.expose.pod import counters, health, withdrawal
 from meshkit.services.expose.pod.agent import Agent
 from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNREACHABLE
@@ -56,7 +57,7 @@ class PageServer(Server):
         try:
             status = read_status(snapshot)
             traffic = counters.format_metrics(view.config.get("datacenter", ""), _count_traffic(snapshot, status))
-        except (OSError, HTTPException):
+        except RequestError:
             status = None
             traffic = ""
         # The alerts about a proxy that can't start need its cluster and namespace too.
@@ -66,7 +67,8 @@ class PageServer(Server):
             has_started=snapshot.has_started,
             is_withdrawn=bool(snapshot.withdrawn),
         )
-        return create_text_page(traffic + prometheus.format_metrics(gauges))
+        failures = count_failures("meshkit_proxy_failures_total", self.agent.tasks, health.get_source(snapshot.view))
+        return create_text_page(traffic + prometheus.format_metrics([*gauges, failures]))
 
     def _get_routes(self, _query: Query) -> Page:
         """Return where each import's traffic goes. The mesh probe records that during outages."""
@@ -103,5 +105,5 @@ def _count_traffic(snapshot: Snapshot, status: ProxyStatus) -> Json:
 def _call(handler: Handler, query: Query) -> Page:
     try:
         return handler(query)
-    except (OSError, HTTPException):
+    except RequestError:
         return create_text_page("Envoy doesn't respond", HTTPStatus.SERVICE_UNAVAILABLE)

@@ -10,9 +10,10 @@ from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
 from typing import NamedTuple
 
+from meshkit.base.pod import client
+from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod.names import (
     DENIED,
     DIRECT_HEADER,
@@ -102,7 +103,7 @@ class PeerWatcher:
         self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
         self._times: deque[float] = deque(maxlen=40)
         self._usable_at = 0.0
-        self._connection = HTTPConnection("127.0.0.1", TUNNEL_PORT)
+        self._connection = client.Connection(f"http://127.0.0.1:{TUNNEL_PORT}")
 
     def poll(self) -> PeerReport:
         """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
@@ -137,23 +138,21 @@ class PeerWatcher:
     def _request(self, deadline: float) -> str:
         began = time.monotonic()
         try:
-            self._connection.request("GET", "/", headers=self._headers)
-            self._connection.sock.settimeout(max(deadline - began, 0.001))
-            response = self._connection.getresponse()
-            body = response.read()
+            response = self._connection.request("/", headers=self._headers, timeout_s=deadline - began)
             if response.status == HTTPStatus.OK:
-                self._report = replace(self._report, states=dict(json.loads(body)))
-                self._headers["if-none-match"] = response.getheader("etag", "")
+                self._report = replace(self._report, states=dict(json.loads(response.body)))
+                self._headers["if-none-match"] = response.headers.get("etag", "")
             elif response.status != HTTPStatus.NOT_MODIFIED:
-                return response.getheader(ERROR_HEADER, f"status {response.status}")
-        except (OSError, HTTPException, ValueError, TypeError) as error:
-            self.close()
-            return TIMEOUT if isinstance(error, TimeoutError) else type(error).__name__
+                return response.headers.get(ERROR_HEADER, f"status {response.status}")
+        except RequestError as error:
+            return TIMEOUT if isinstance(error.__cause__, TimeoutError) else type(error.__cause__).__name__
+        except (ValueError, TypeError) as error:
+            return type(error).__name__
         self._times.append(time.monotonic() - began)
         self._report = replace(
             self._report,
-            loss=response.getheader(LOSS_HEADER, ""),
-            is_old=not response.getheader(DIRECT_HEADER),
+            loss=response.headers.get(LOSS_HEADER, ""),
+            is_old=not response.headers.get(DIRECT_HEADER),
             rtt_s=min(self._times),
             usual_rtt_s=statistics.median(list(self._times)[-USUAL_POLLS:]),
         )

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 import time
 from collections.abc import Iterator
-from contextlib import closing
-from http.client import HTTPException
-from typing import Any
-from urllib.request import Request, urlopen
+from urllib.parse import urlencode
 
 from meshkit.base.pod import kubernetes
 from meshkit.base.pod.errors import ProgramError
-from meshkit.base.pod.log import log_bug
+from meshkit.base.pod.tasks import Task
 from meshkit.services.expose.pod.endpoints import trim_slice
 from meshkit.services.expose.pod.names import (
     IMPORT_LABEL,
@@ -30,16 +26,14 @@ from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.task_errors import MISSING
 from meshkit.services.expose.pod.view import Json
 
-TIMEOUT_S = 5.0
 SERVICES_S = 5.0
 OBJECTS_S = 30.0
-KEYS_S = 300.0
-MAX_KEYS_BYTES = 1 << 20
 
 
 def watch(api: str, resource: str, **selectors: str) -> Iterator[list[Json]]:
-    """Yield the matching objects of this namespace at once and after each change, for a minute."""
-    return kubernetes.ApiClient(kubernetes.find_server()).watch(api, resource, **selectors)
+    """Yield the matching objects of this namespace at once and after each change."""
+    client = kubernetes.ApiClient(kubernetes.find_server())
+    return client.follow(client.get_path(api, resource), **selectors)
 
 
 def watch_slices() -> Iterator[list[Json]]:
@@ -63,7 +57,9 @@ def watch_data(kind: str, name: str, *keys: str) -> Iterator[Json]:
 
 def list_services(**selectors: str) -> dict[str, Json]:
     """Return the specs of this namespace's matching Services by name."""
-    found = kubernetes.ApiClient(kubernetes.find_server()).list_objects("api/v1", "services", **selectors)
+    api = kubernetes.ApiClient(kubernetes.find_server())
+    query = urlencode({"resourceVersion": "0", **selectors})  # from the API server's cache
+    found = api.request("GET", f"{api.get_path('api/v1', 'services')}?{query}")["items"]
     return {each["metadata"]["name"]: each["spec"] for each in found}
 
 
@@ -100,27 +96,42 @@ class ObjectChecker:
         """Look for the objects if that is due."""
         if time.monotonic() < self._due:
             return
-        api = kubernetes.ApiClient(kubernetes.find_server())
-        if not api.has_object("api/v1", "configmaps", PROGRAM_MAP):
+        if not _has_object("api/v1", "configmaps", PROGRAM_MAP):
             raise ProgramError(f"ConfigMap {PROGRAM_MAP} {MISSING}")
-        if not api.has_object("apis/networking.k8s.io/v1", "networkpolicies", PROXY):
+        if not _has_object("apis/networking.k8s.io/v1", "networkpolicies", PROXY):
             raise ProgramError(f"NetworkPolicy {PROXY} {MISSING}")
         self._due = time.monotonic() + OBJECTS_S
 
 
-def watch_peer(state: SharedState, identity: str, report: PeerReport) -> None:
-    """Poll a peer until it is removed. ``report`` is its current report in the state."""
-    with closing(PeerWatcher(identity)) as watcher:
-        while state.get().peers.get(identity) is report:
-            try:
-                latest = watcher.poll()
-            except Exception as error:  # noqa: BLE001 - without polls, the proxy would never fail over
-                log_bug("peer", error)
-                watcher.close()
-            else:
-                state.update_peer(identity, before=report, after=latest)
-                report = latest
-            time.sleep(USED_POLL_S if state.get().applied.is_used(identity) else SPARE_POLL_S)
+def _has_object(api: str, resource: str, name: str) -> bool:
+    client = kubernetes.ApiClient(kubernetes.find_server())
+    return client.find(client.get_path(api, f"{resource}/{name}"), accept=kubernetes.ONLY_METADATA) is not None
+
+
+class PeerTask(Task):
+    """Polls a peer until it is removed. ``report`` is its current report in the state."""
+
+    def __init__(self, state: SharedState, identity: str, report: PeerReport) -> None:
+        super().__init__("peer", self._poll, SPARE_POLL_S, max_retry_s=USED_POLL_S)
+        self._state = state
+        self._identity = identity
+        self._report = report
+        self._watcher = PeerWatcher(identity)
+
+    def publish(self, error: Exception | None) -> None:
+        """Close the connection after a bug, which can leave a response unread."""
+        if error:
+            self._watcher.close()
+
+    def _poll(self) -> float | None:
+        if self._state.get().peers.get(self._identity) is not self._report:
+            self._watcher.close()
+            self.stop()
+            return None
+        latest = self._watcher.poll()
+        self._state.update_peer(self._identity, before=self._report, after=latest)
+        self._report = latest
+        return USED_POLL_S if self._state.get().applied.is_used(self._identity) else SPARE_POLL_S
 
 
 def resolve_peers(state: SharedState) -> None:
@@ -136,45 +147,3 @@ def resolve_peers(state: SharedState) -> None:
             state.update_view(addresses={**state.get().view.addresses, host: address})
     if missing:
         raise ProgramError(f"can't resolve {', '.join(sorted(missing))}")
-
-
-class KeyReader:
-    """Reads the public keys of the issuers of JWTs, and repeats that every few minutes."""
-
-    def __init__(self, state: SharedState) -> None:
-        self._state = state
-        self._keys: dict[tuple[str, str], str] = {}
-        self._due: dict[tuple[str, str], float] = {}
-
-    def __call__(self) -> None:
-        """Read the keys that are missing or old."""
-        exports = self._state.get().view.exports
-        wanted = {each["name"]: (jwt["issuer"], jwt["keys"]) for each in exports if (jwt := each["jwt"])}
-        failed = []
-        for source in set(wanted.values()):
-            if time.monotonic() >= self._due.get(source, 0):
-                try:
-                    self._keys[source] = _read_keys(*source)
-                    self._due[source] = time.monotonic() + KEYS_S
-                except (OSError, HTTPException, ValueError, LookupError, TypeError) as error:
-                    failed.append(f"{source[0]} ({type(error).__name__})")
-        jwks = {name: self._keys[source] for name, source in wanted.items() if source in self._keys}
-        self._state.update_view(jwks=jwks)
-        if failed:
-            raise ProgramError(f"can't read the keys of {', '.join(failed)}")
-
-
-def _read_keys(issuer: str, keys: str) -> str:
-    """Return a JWKS from its text, its URL, or the issuer's OpenID configuration."""
-    keys = keys or _download(f"{issuer.rstrip('/')}/.well-known/openid-configuration")["jwks_uri"]
-    found = json.loads(keys) if keys.startswith("{") else _download(keys)
-    if not found["keys"][0]["kty"]:  # Envoy would reject the whole listener
-        raise ValueError(keys)
-    return json.dumps(found, sort_keys=True)
-
-
-def _download(url: str) -> Any:
-    if not url.startswith("https://"):
-        raise ValueError(url)
-    with urlopen(Request(url, headers={"User-Agent": PROXY}), timeout=TIMEOUT_S) as response:  # noqa: S310 - see above
-        return json.loads(response.read(MAX_KEYS_BYTES))

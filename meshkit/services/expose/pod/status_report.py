@@ -11,7 +11,7 @@ from meshkit.services.expose.pod.view import Import
 def read_status(snapshot: Snapshot) -> ProxyStatus:
     """Return what Envoy has applied, the states of all ports, and the open requests by Envoy's cluster.
 
-    Raise OSError or HTTPException if Envoy doesn't respond.
+    Raise RequestError if Envoy doesn't respond.
     """
     view = snapshot.applied.view
     return {

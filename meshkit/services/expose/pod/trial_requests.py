@@ -9,6 +9,7 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 
+from meshkit.base.pod.transport import limit_responses
 from meshkit.base.protocols import blocking, catalog
 from meshkit.base.protocols.steps import Hello
 from meshkit.services.expose.pod import lookups
@@ -49,6 +50,7 @@ def send_request(port: Import, path: str) -> Json:
                 connection.request("POST", "/grpc.health.v1.Health/Check", bytes(5), GRPC)
             else:
                 connection.request("GET", path, headers={"User-Agent": PROXY})
+            limit_responses(connection, time.monotonic() + REQUEST_S)
             with connection.getresponse() as response:
                 return _describe(response.status, response.getheader(ERROR_HEADER, ""), began)
     except (OSError, HTTPException, ValueError) as failure:

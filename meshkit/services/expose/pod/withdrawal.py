@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator, Mapping
-from contextlib import closing, suppress
+from contextlib import suppress
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
 from typing import TypedDict
 
+from meshkit.base.pod import client
+from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import envoy
 from meshkit.services.expose.pod.names import AGENT_PORT, ALIVE_PORT, UNREACHABLE
 from meshkit.services.expose.pod.state import SharedState, Snapshot
@@ -78,7 +79,7 @@ class Withdrawer:
         is_withdrawn = self._rounds >= ROUNDS
         self._state.record(withdrawn=reason if is_withdrawn else "")
         if is_withdrawn != self._is_draining and not self._state.get().is_ending:
-            with suppress(OSError, HTTPException):  # clients with open connections must move too
+            with suppress(RequestError):  # clients with open connections must move too
                 envoy.request_admin("/healthcheck/fail" if is_withdrawn else "/healthcheck/ok", "POST")
                 self._is_draining = is_withdrawn
 
@@ -96,9 +97,9 @@ class Withdrawer:
 def _test_envoy() -> str:
     try:
         is_serving = _get(("127.0.0.1", ALIVE_PORT), "/") is not None
-    except (TimeoutError, ConnectionRefusedError):
-        return "Envoy doesn't respond"
-    except (OSError, HTTPException):
+    except RequestError as error:
+        if isinstance(error.__cause__, TimeoutError | ConnectionRefusedError):
+            return "Envoy doesn't respond"
         is_serving = False
     return "" if is_serving else "Envoy refuses all calls at its memory limit"
 
@@ -106,7 +107,7 @@ def _test_envoy() -> str:
 def _read_siblings(snapshot: Snapshot) -> Iterator[Reach]:
     """Yield the pages of ready proxies, which may include this one. Proxies of 0.3.0 have none."""
     for address in list_agents(snapshot)[:MAX_SIBLINGS]:
-        with suppress(OSError, HTTPException):
+        with suppress(RequestError):
             if page := _get(address, PAGE):
                 yield json.loads(page)
 
@@ -117,7 +118,6 @@ def list_agents(snapshot: Snapshot) -> list[Address]:
 
 
 def _get(address: Address, path: str) -> bytes | None:
-    with closing(HTTPConnection(*address, timeout=TIMEOUT_S)) as connection:
-        connection.request("GET", path)
-        with connection.getresponse() as response:
-            return response.read() if response.status == HTTPStatus.OK else None
+    host, port = address
+    response = client.request(f"http://{host}:{port}{path}", timeout_s=TIMEOUT_S)
+    return response.body if response.status == HTTPStatus.OK else None

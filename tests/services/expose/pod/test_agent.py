@@ -1,13 +1,10 @@
 """Test how the proxy's agent handles the errors of its tasks, and when it is ready."""
 
-from http.client import BadStatusLine
-
 import pytest
 
-from meshkit.base.pod import log
 from meshkit.base.pod.errors import ProgramError
 from meshkit.services.expose.pod import envoy, readers
-from meshkit.services.expose.pod.agent import FIRST_POLLS, Agent
+from meshkit.services.expose.pod.agent import FIRST_POLLS, POLL_S, RETRY_S, Agent, ProxyTask
 from meshkit.services.expose.pod.peers import PeerReport, PeerWatcher
 from meshkit.services.expose.pod.state import Applied
 from meshkit.services.expose.pod.view import View
@@ -16,35 +13,31 @@ VIEW = View(config={"peers": {"peer": {}}}, rules={"version": 1}, leaf={"CertPEM
 
 
 @pytest.fixture
-def agent(monkeypatch):
-    monkeypatch.setattr(log, "_BUGS", log.BugLog())
+def agent():
     made = Agent()
     made.state.set_applied(Applied(VIEW))
     return made
 
 
-@pytest.mark.parametrize(
-    ("error", "text", "stacks"),
-    [
-        (ProgramError("HTTP 403"), "HTTP 403", 0),
-        (TimeoutError("timed out"), "timed out", 0),
-        (BadStatusLine("private"), "BadStatusLine", 0),
-        (KeyError("private"), "KeyError", 1),
-    ],
-)
-def test_task_has_its_error_until_it_works_and_only_bugs_log_a_stack(agent, capsys, error, text, stacks):
-    def fail():
-        raise error.with_traceback(None)
+def fail():
+    raise ProgramError("HTTP 403")
 
-    assert not any(agent.run_task("dns", fail) for _ in range(5))
-    assert agent.state.get().errors == {"dns": text}
-    assert agent.run_task("dns", lambda: None)
+
+def test_state_has_error_until_task_works(agent):
+    ProxyTask(agent.state, "dns", fail).run_once()
+    assert agent.state.get().errors == {"dns": "HTTP 403"}
+    ProxyTask(agent.state, "dns", lambda: None).run_once()
     assert agent.state.get().errors == {}
-    logged = capsys.readouterr().err
-    assert (logged.count(" in fail"), logged.count(f"dns: {text}\n"), "private" in logged) == (stacks, 1, False)
 
 
-def test_peer_is_polled_after_a_bug_and_until_it_is_removed(agent, capsys, monkeypatch):
+@pytest.mark.parametrize(("is_complete", "longest_s"), [(False, RETRY_S), (True, POLL_S + RETRY_S)])
+def test_backoff_delays_neither_start_nor_recovery(agent, monkeypatch, is_complete, longest_s):
+    monkeypatch.setattr(View, "is_complete", is_complete)
+    task = ProxyTask(agent.state, "consul", fail)
+    assert max(task.run_once() for _ in range(20)) == longest_s
+
+
+def test_peer_is_polled_after_a_bug_and_until_it_is_removed(agent, logged_bugs, monkeypatch):
     state = agent.state
     seen = []
 
@@ -59,10 +52,10 @@ def test_peer_is_polled_after_a_bug_and_until_it_is_removed(agent, capsys, monke
     monkeypatch.setattr(PeerWatcher, "poll", poll)
     monkeypatch.setattr(readers, "SPARE_POLL_S", 0)
 
-    readers.watch_peer(state, "peer", state.get().peers["peer"])
+    readers.PeerTask(state, "peer", state.get().peers["peer"]).repeat()
 
     assert (seen, state.get().peers) == ([0, 0, 2], {})
-    assert " in poll" in capsys.readouterr().err
+    assert isinstance(logged_bugs.pop(), KeyError)
 
 
 def test_proxy_waits_for_first_polls_and_then_stays_ready(agent, monkeypatch):

@@ -9,20 +9,21 @@ import pytest
 
 import released
 from meshkit.base.pod import kubernetes
-from meshkit.base.pod.errors import StatusError
+from meshkit.base.pod.errors import RequestError, StatusError
 from meshkit.services.expose.pod import (
     cache,
     catalog_entry,
+    consul_api,
     consul_intentions,
     consul_reader,
     consul_values,
     task_errors,
 )
-from meshkit.services.expose.pod.agent import Agent
+from meshkit.services.expose.pod.agent import Agent, ProxyTask
 from meshkit.services.expose.pod.view import View
 
 UNSIGNED = StatusError("HTTP 500 for /v1/agent/connect/ca/leaf/shop: CA is uninitialized", 500)
-DOWN = {"intentions": ConnectionRefusedError("refused")}
+DOWN = {"intentions": RequestError("refused")}
 NO_PRIMARY = {"dc=aks": StatusError("HTTP 500: No path to datacenter", 500)}
 RELEASED_WRITE = """
 import dataclasses, json, sys, time
@@ -71,12 +72,15 @@ class Secret:
         self.version = 0
         self.rival = None
 
-    def get_object(self, *_):
+    def get_path(self, _api, resource):
+        return resource
+
+    def find(self, _path):
         if self.data is None:
-            raise StatusError("not found", 404)
+            return None
         return {"metadata": {"resourceVersion": self.version}, "data": self.data}
 
-    def patch_object(self, _api, _resource, _name, change):
+    def request(self, _method, _path, change):
         if rival := self.rival:
             self.rival = None
             rival.poll()
@@ -95,12 +99,12 @@ class Proxy(Agent):
     def __init__(self):
         super().__init__()
         self.state.update_view(config={"identity": "shop"}, credentials={"token": "test"})
-        self.tasks = {"cache": cache.CacheUpdater(self.state), "consul": consul_reader.ConsulReader(self.state)}
+        self.work = {"cache": cache.CacheUpdater(self.state), "consul": consul_reader.ConsulReader(self.state)}
 
     def poll(self, names=("cache", "consul", "cache")):
         """Run the tasks. Return the certificate, and whether the caller is allowed."""
         for name in names:
-            self.run_task(name, self.tasks[name])
+            ProxyTask(self.state, name, self.work[name]).run_once()
         view = self.state.get().view
         return view.leaf.get("CertPEM"), view.is_allowed("web")
 
@@ -111,8 +115,7 @@ class Proxy(Agent):
 @pytest.fixture(autouse=True)
 def consul(monkeypatch):
     made = Consul()
-    monkeypatch.setattr(consul_reader, "ConsulApi", lambda _: made)
-    monkeypatch.setattr(consul_intentions, "ConsulApi", lambda *_: made)
+    monkeypatch.setattr(consul_api, "connect", lambda *_: made)
     monkeypatch.setattr(consul_reader, "LEAF_S", 0)
     return made
 
@@ -137,7 +140,7 @@ def first():
     ("errors", "cause"),
     [
         ({"leaf": UNSIGNED}, task_errors.CANNOT_SIGN),
-        ({"roots": TimeoutError("timed out")}, task_errors.CONSUL_FAILED),
+        ({"roots": RequestError("timed out")}, task_errors.CONSUL_FAILED),
         ({"intentions": StatusError("HTTP 403", 403)}, task_errors.TOKEN_REJECTED),
         (DOWN, task_errors.CONSUL_FAILED),
     ],
@@ -274,11 +277,12 @@ def test_restricted_intentions_allow_exactly_callers_that_both_allow():
 
 def test_registration_pauses_while_consul_fails(consul, first, monkeypatch):
     attempts = []
-    monkeypatch.setattr(catalog_entry, "ConsulApi", lambda _: attempts.append(1) or consul)
     consul.errors = {"/v1/": StatusError("HTTP 403", 403)}
     first.state.update_view(services={"meshkit-proxy": {"clusterIP": "10.0.0.1"}})
-    first.tasks["registration"] = catalog_entry.Registrar(first.state)
-    first.poll(["consul", "registration", "registration"])
+    first.work["registration"] = catalog_entry.Registrar(first.state)
+    first.poll(["consul"])
+    monkeypatch.setattr(consul_api, "connect", lambda _: attempts.append(1) or consul)
+    first.poll(["registration", "registration"])
     assert len(attempts) == 1
 
 

@@ -1,19 +1,21 @@
 """Test reading the keys for JWTs from an issuer's HTTPS server."""
 
 import json
+import select
+import socket
 import ssl
 import threading
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
-from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
 from meshkit.base.pod.client import trust_ca_text
 from meshkit.base.pod.errors import ProgramError
-from meshkit.services.expose.pod import readers
+from meshkit.services.expose.pod import issuer_keys, readers
 from meshkit.services.expose.pod.names import SHARED_VARIABLE
 from meshkit.services.expose.pod.state import SharedState
+from probes import responders
 from probes.pod import tls
 
 KEYS = {"keys": [{"kty": "OKP", "x": "public"}]}
@@ -25,10 +27,10 @@ def issuer(tmp_path, monkeypatch):
     (tmp_path / "server.pem").write_text(pair.certificate + pair.key)
     context.load_cert_chain(tmp_path / "server.pem")
     (tmp_path / "server.pem").unlink()
-    monkeypatch.setattr(
-        readers, "urlopen", build_opener(ProxyHandler({}), HTTPSHandler(context=trust_ca_text(tls.ca()).context)).open
-    )
-    monkeypatch.setattr(readers, "KEYS_S", 0)
+    trust = trust_ca_text(tls.ca())
+    monkeypatch.setattr(ssl, "create_default_context", lambda: trust.context)
+    monkeypatch.setenv("no_proxy", "localhost")
+    monkeypatch.setattr(issuer_keys, "KEYS_S", 0)
     with HTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as server:
         server.socket = context.wrap_socket(server.socket, server_side=True)
         url = f"https://localhost:{server.server_port}"
@@ -44,13 +46,45 @@ def issuer(tmp_path, monkeypatch):
 def test_keys_are_read_and_outlast_bad_response(issuer, tmp_path, keys):
     state = SharedState()
     state.update_view(config={"exports": [{"name": "api", "jwt": {"issuer": issuer, "keys": keys.format(issuer)}}]})
-    read = readers.KeyReader(state)
+    read = issuer_keys.KeyReader(state)
     read()
     assert json.loads(state.get().view.jwks["api"]) == KEYS
     (tmp_path / "keys").write_text('{"keys": []}')
     with pytest.raises(ProgramError, match="can't read the keys"):
         read()
     assert json.loads(state.get().view.jwks["api"]) == KEYS
+
+
+def read_keys(issuer, path):
+    state = SharedState()
+    state.update_view(config={"exports": [{"name": "api", "jwt": {"issuer": issuer, "keys": issuer + path}}]})
+    issuer_keys.KeyReader(state)()
+    return json.loads(state.get().view.jwks["api"])
+
+
+def test_download_follows_redirect(issuer, tmp_path):
+    (tmp_path / "moved").mkdir()  # the server redirects to the path with a slash
+    (tmp_path / "moved/index.html").write_text(json.dumps(KEYS))
+    assert read_keys(issuer, "/moved") == KEYS
+
+
+def test_download_uses_proxy_of_environment(issuer, monkeypatch):
+    requests = []
+
+    def relay(caller):
+        requests.append(caller.recv(4096))
+        with socket.create_connection(("127.0.0.1", int(issuer.rpartition(":")[2]))) as server:
+            caller.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+            other = {caller: server, server: caller}
+            while data := (ready := select.select(other, [], [])[0][0]).recv(4096):
+                other[ready].sendall(data)
+
+    with responders.tcp(relay) as port:
+        monkeypatch.setenv("no_proxy", "")
+        monkeypatch.setenv("https_proxy", f"http://a:b@127.0.0.1:{port}")
+        assert read_keys(issuer, "/keys") == KEYS
+    assert requests[0].startswith(b"CONNECT localhost:")
+    assert b"Proxy-Authorization: Basic YTpi" in requests[0]
 
 
 @pytest.mark.parametrize(("shared", "requests"), [("", 3), ("true", 1)])

@@ -34,7 +34,7 @@ def test_snapshot_has_only_read_only_types():
 
 
 def test_agent_has_no_other_state():
-    assert [type(each) for each in vars(Agent()).values()] == [SharedState]
+    assert vars(Agent()).keys() == {"state", "tasks"}
 
 
 def test_changes_name_existing_fields():

@@ -6,11 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
+from meshkit.base.pod.consul import ConsulClient
 from meshkit.base.pod.errors import ProgramError
 from meshkit.base.pod.gateways import Address, format_addresses, parse_addresses
 from meshkit.base.pod.kubernetes import Object
 from meshkit.mesh.consul.names import GATEWAY
-from meshkit.mesh.keeper.pod.consul import ConsulClient
 
 SERVICE_ID = "mesh-gateway"
 MOVE_CHECK = "meshkit-primary-gateway"
