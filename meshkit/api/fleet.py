@@ -405,10 +405,12 @@ class Fleet:
         ``deploy/caller`` and ``svc/web`` use ``namespace``, and the first of ``contexts`` or the current context.
         ``headers`` is a mapping, or texts as for ``--header``.
         """
-        from meshkit.api import plain_traces
+        from meshkit.api.traces import tracers
+        from meshkit.api.traces.options import parse_options
+        from meshkit.mesh.federation.desired.lookup import FederationChoice
 
         with self._attend() as caller:
-            options = plain_traces.parse_options(
+            options = parse_options(
                 path=path,
                 headers=headers,
                 via=via,
@@ -419,7 +421,8 @@ class Fleet:
                 watch=watch,
                 idle=idle,
             )
-            return plain_traces.trace(caller, source, destination, as_texts(contexts), options, namespace=namespace)
+            choice = FederationChoice(contexts=as_texts(contexts), namespace=namespace)
+            return tracers.trace_workload(caller, source, destination, choice, options)
 
     def mesh(self, name: str = "", *, contexts: Sequence[str] = (), namespace: str = "") -> Mesh:
         """Return the federation with this name or these contexts (default: the only one), without connecting yet."""

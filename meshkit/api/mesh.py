@@ -76,12 +76,15 @@ class Mesh:
 
         ``headers`` is a mapping, or texts as for ``--header``.
         """
-        from meshkit.api import trace_headers, traces
+        from meshkit.api.traces import federated, tracers
+        from meshkit.api.traces.options import parse_options
+        from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 
-        traces.check_arguments(source, destination, path)
-        parsed = trace_headers.read_headers(headers)
-        with self._connect(partial=True) as (_, context):
-            return traces.trace(context, source, destination, path, by_name=by_name, headers=parsed)
+        options = parse_options(path=path, headers=headers)
+        arguments = parse_arguments(source, destination)
+        arguments.check_federated()
+        with self._connect(partial=True) as (caller, context):
+            return tracers.trace(caller, federated.resolve(context, arguments), options, by_name=by_name)
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""

@@ -98,9 +98,9 @@ class PlainOptions:
 
     def parse(self, path: str, headers: list[str]) -> TraceOptions:
         """Return the options of the trace, or raise UsageError."""
-        from meshkit.api import plain_traces
+        from meshkit.api.traces.options import parse_options
 
-        return plain_traces.parse_options(
+        return parse_options(
             path=path,
             headers=headers,
             via=self.via,
@@ -180,12 +180,12 @@ def trace(
       meshkit trace aks/shop eks/shop/backend -H @headers.txt
       meshkit trace eks/frontend aks/backend --path /healthz --output html > trace.html
     """
-    from meshkit.api import plain_traces
+    from meshkit.api.traces import tracers
 
     options = plain.parse(path, headers or [])
     with terminal.attend(yes=yes) as user:
         caller = replace(user, confirm=partial(_confirm, yes=yes))
-        diagnosis = plain_traces.trace_any(caller, source, destination, federation.choice, options, by_name=by_name)
+        diagnosis = tracers.trace_any(caller, source, destination, federation.choice, options, by_name=by_name)
     _print(diagnosis, output)
     exit_codes.exit_unless_healthy(
         has_failed=diagnosis.verdict in ("broken", "unknown")

@@ -9,15 +9,17 @@ import pytest
 from cli.test_support_bundle import read_archive
 from fakes import evidence
 from fakes.proxies import FakeProxies
-from meshkit.api import plain_traces
+from meshkit.api.traces import federated, resolution, tracers
+from meshkit.api.traces.paths import SidecarPath
 from meshkit.base.errors import UnreachableError
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.nodes import LostNode
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
+from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
-from meshkit.diagnosis.trace.exposed.collect import gather, namespaces, ports
+from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
 from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
@@ -87,17 +89,16 @@ def test_working_path_is_healthy_in_all_forms(shop):
 
 def test_names_of_consul_services_keep_their_meaning(shop, world, monkeypatch):
     monkeypatch.setattr(type(world.context().consul("aks")), "services", lambda *_: {"web": [], "api": []})
-    assert (
-        ports.find_paths(replace(world.context(), federation=world.state.identity().federation), "aks/web", "eks/api")
-        == []
-    )
+    context = replace(world.context(), federation=world.state.identity().federation)
+    assert isinstance(federated.resolve(context, parse_arguments("aks/web", "eks/api")), SidecarPath)
     assert shop.trace() == ("healthy", None)
 
 
 def test_only_exposures_are_traced_through_federation(shop, monkeypatch):
     plain = []
     healthy = diagnose(evidence.healthy())
-    monkeypatch.setattr(plain_traces, "trace", lambda _, *ends, **__: plain.append(ends[1]) or healthy)
+    monkeypatch.setattr(resolution, "resolve_plain", lambda arguments, *_: plain.append(arguments.destination.text))
+    monkeypatch.setattr(tracers, "trace", lambda *_, **__: healthy)
     others = ["eks/shop/db:5432", "eks/other/api", "gke/shop/api", "http://api:8080/a/b", "api:8080"]
     for destination in ("eks/shop/api", "eks/shop/backend:8080", "aks/web/api", *others):
         shop.run(f"trace aks/web/frontend {destination}", None)

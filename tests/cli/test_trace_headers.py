@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from fakes.evidence import healthy
-from meshkit.api import plain_traces
-from meshkit.api.trace_headers import read_headers
+from meshkit.api.traces import resolution, tracers
+from meshkit.api.traces.headers import read_headers
 from meshkit.base.redaction.messages import redact
 from meshkit.diagnosis.trace.headers import MAX_BYTES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
@@ -19,9 +19,8 @@ PRIVATE = "blueberries"
 
 def test_headers_come_from_arguments_files_and_stdin(meshkit, monkeypatch, tmp_path):
     sent = []
-    monkeypatch.setattr(
-        plain_traces, "trace", lambda *given, **_: sent.extend(given[-1].headers) or diagnose(healthy())
-    )
+    monkeypatch.setattr(resolution, "resolve_plain", lambda *_: None)
+    monkeypatch.setattr(tracers, "trace", lambda *given, **_: sent.extend(given[-1].headers) or diagnose(healthy()))
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(b"C:3")))
     (tmp_path / "headers").write_bytes(b"A: 1\r\n\r\nA: 2\n")
     options = ("-H", f"@{tmp_path}/headers", "-H@-", "--header=User-Agent:", "-H", "Referer: https://a.example/?b")

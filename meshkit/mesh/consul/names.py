@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+
+SERVICE_NAME = re.compile(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,62}[a-zA-Z0-9])?")
 CA = "meshkit-ca"
 SERVER_CERT = "meshkit-server-cert"
 FUTURE_CERTS = "meshkit-future-certs"

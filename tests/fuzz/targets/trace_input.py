@@ -4,8 +4,8 @@ from contextlib import suppress
 
 from meshkit.base.errors import UsageError
 from meshkit.base.redaction.messages import forget_all
+from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.headers import parse_headers
-from meshkit.diagnosis.trace.plain.arguments import parse_destination
 from meshkit.diagnosis.trace.sockets import parse_sockets
 
 SEEDS = [
@@ -21,8 +21,8 @@ WORDS = [b"://", b"@", b"%", b"xn--", b"0000000000000000FFFF0000", "ü".encode()
 def read(data: bytes) -> None:
     """Check that a destination is printable or gets a usage error, and that ports are in range."""
     text = data.decode(errors="replace")
-    with suppress(UsageError):
-        assert str(parse_destination(text)).isprintable()
+    destination = parse_arguments(text, text).destination.plain
+    assert isinstance(destination, UsageError) or str(destination).isprintable()
     with suppress(UsageError):
         assert all(f"{name}{value}".expandtabs().isprintable() for name, value in parse_headers([text]))
     forget_all()

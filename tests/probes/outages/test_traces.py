@@ -2,7 +2,7 @@
 
 import pytest
 
-from meshkit.api import trace_outages
+from meshkit.api.traces import outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.probes.control import agent_reader
@@ -25,7 +25,7 @@ def test_only_outages_of_traced_address_count(monkeypatch, address, count):
     page |= {"webhook": {}, "storage_error": "", "unread_namespaces": {}}
     monkeypatch.setattr(agent_reader, "read_page", lambda *_: page)
 
-    found = trace_outages.add_for_address(None, HEALTHY, "aks", address)
+    found = outages.add_for_address(None, HEALTHY, "aks", address)
 
     assert (len(found.recent_outages), found.unavailable) == (count, ())
 
@@ -36,7 +36,7 @@ def test_silent_agent_is_named(monkeypatch):
 
     monkeypatch.setattr(agent_reader, "read_page", fail)
 
-    found = trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
+    found = outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80))
 
     assert found.unavailable == (("recent outages in aks", "no response"),)
 
@@ -48,4 +48,4 @@ def test_unread_schedule_is_named_unless_forbidden(monkeypatch, error, count):
 
     monkeypatch.setattr(agent_reader, "read_schedule_map", fail)
 
-    assert len(trace_outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count
+    assert len(outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).unavailable) == count

@@ -1,4 +1,4 @@
-"""Parse the source, the destination and the options of a trace, without contacting a cluster."""
+"""Define the source, the destination and the options of a trace without a federation."""
 
 from __future__ import annotations
 
@@ -17,13 +17,9 @@ from meshkit.clusters.programs.images import DEFAULT_IMAGE
 Via = Literal["auto", "ephemeral", "stand-in", "objects"]
 DEFAULT_PORTS = {"http": 80, "https": 443, "h2c": 80, "h2": 443, "grpcs": 443}
 MAX_PORT = 65_535
-MAX_LENGTH = 2048
 MAX_CONNECTIONS = 1000
 LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
-SOURCE = re.compile(rf"(.+)/({LABEL})/([a-z0-9][-a-z0-9.]{{0,252}})")
-SERVICE = re.compile(rf"(.+)/({LABEL})/({LABEL})(?::({LABEL}))?")
 HOST = re.compile(r"(?=.{1,254}$)([-\w]{1,63}\.)*[-\w]{1,63}\.?", re.ASCII)
-EXAMPLE = "follow this example: meshkit trace eks/shop/frontend http://backend.example:8080"
 
 
 @dataclass(frozen=True)
@@ -34,6 +30,8 @@ class ObjectName:
     namespace: str
     name: str
     port: str = ""
+    kind: str = ""
+    """The kind of the object, if the user named it."""
 
     def __str__(self) -> str:
         return f"{self.cluster}/{self.namespace}/{self.name}" + (f":{self.port}" if self.port else "")
@@ -119,36 +117,15 @@ def encode_path(path: str) -> str:
     return quote(path, safe="/?%:@!$&'()*+,;=[]", errors="replace")
 
 
-def parse_source(text: str) -> ObjectName:
-    """Parse ``CONTEXT/NAMESPACE/WORKLOAD``. The context can contain slashes, as the ARNs of EKS do."""
-    if len(text) > MAX_LENGTH or "://" in text or not (found := SOURCE.fullmatch(text)):
-        raise UsageError("invalid source: expected CONTEXT/NAMESPACE/WORKLOAD", hint=EXAMPLE)
-    return ObjectName(*found.groups())
-
-
-def parse_destination(text: str, path: str = "/") -> Target | ObjectName:
-    """Parse a URL, ``HOST:PORT`` or ``CONTEXT/NAMESPACE/SERVICE[:PORT]``. Errors never quote the text."""
-    if len(text) > MAX_LENGTH or not text.isprintable() or " " in text.rpartition("/")[2]:
-        raise _create_error(f"expected at most {MAX_LENGTH} characters and no spaces")
-    if "://" in text or "/" not in text:
-        return parse_target(text, path)
-    if not (found := SERVICE.fullmatch(text)):
-        raise _create_error("expected a URL, HOST:PORT or CONTEXT/NAMESPACE/SERVICE[:PORT]")
-    service = ObjectName(*found.groups(""))
-    if service.port.isdigit() and not 1 <= int(service.port) <= MAX_PORT:
-        raise _create_error(f"expected a port from 1 to {MAX_PORT}")
-    return service
-
-
 def parse_target(text: str, path: str = "/") -> Target:
     """Parse a URL or ``HOST:PORT[/PATH]``. ``path`` is the value of --path."""
     try:
         url = parse_url(text)
     except ValueError as error:
-        raise _create_error(str(error)) from None
+        raise create_destination_error(str(error)) from None
     others = url.mongo.other_hosts if url.mongo else ()
     if not _is_host(url.host) or not all(_is_host(host) for host, _ in others):
-        raise _create_error(f"expected a host name and a port from 1 to {MAX_PORT}")
+        raise create_destination_error(f"expected a host name and a port from 1 to {MAX_PORT}")
     if "/" not in (url.path, path):
         raise UsageError("--path can't be combined with a URL that has a path", hint="remove --path")
     if path != "/" and url.scheme not in ("", "tcp") and SCHEMES[url.scheme].protocol not in ("http", "http2"):
@@ -160,6 +137,7 @@ def _is_host(host: str) -> bool:
     return is_address(host) or bool(HOST.fullmatch(host) and not host.replace(".", "").isdigit())
 
 
-def _create_error(why: str) -> UsageError:
+def create_destination_error(why: str) -> UsageError:
+    """Return the error for an invalid destination. ``why`` must not quote it, because it can contain a password."""
     hint = "use HOST:PORT, or a URL such as http://backend:8080/healthz or postgres://app@db:5432/shop"
     return UsageError(f"invalid destination: {why}", hint)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from functools import partial
 
 from meshkit.base.errors import MeshkitError, UsageError
@@ -12,7 +11,7 @@ from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.mesh.consul import config_entries, intention_owners
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, Intention
-from meshkit.mesh.consul.names import SERVER_SELECTOR
+from meshkit.mesh.consul.names import SERVER_SELECTOR, SERVICE_NAME
 from meshkit.mesh.federation import compare_and_set
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import stores
@@ -20,13 +19,12 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import command_records
 
 TASK = "intentions"
-SERVICE = re.compile(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,62}[a-zA-Z0-9])?")
 """The format of service names. They must be DNS labels as defined in RFC 1123."""
 
 
 def validate_service_name(name: str) -> str:
     """Return the name if it is a valid service name or ``*``. Otherwise, raise UsageError."""
-    if name != ANY and not SERVICE.fullmatch(name):
+    if name != ANY and not SERVICE_NAME.fullmatch(name):
         raise UsageError(
             f"{name!r} is not a service name",
             hint="use at most 63 letters, digits and hyphens, with a letter or digit at both ends. "

@@ -5,12 +5,18 @@ from __future__ import annotations
 import pytest
 
 from fakes.servers import CertificateFiles
-from meshkit.api.plain_traces import parse_options
+from meshkit.api.traces.options import parse_options
 from meshkit.base.errors import UsageError
-from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, parse_destination, parse_source
+from meshkit.diagnosis.trace.arguments.plain_forms import parse_source
+from meshkit.diagnosis.trace.arguments.readings import parse_arguments
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.collect.source import Proxy, find_proxy
 
 ARN = "arn:aws:eks:eu-west-1:1:cluster/prod"
+
+
+def parse_destination(text):
+    return parse_arguments("caller", text).get_plain()[1]
 
 
 @pytest.mark.parametrize(
@@ -35,10 +41,10 @@ def test_context_of_source_can_contain_slashes():
     [
         *(
             "",
-            "backend",
+            "db.example.org",
             "a:0",
             "a:65536",
-            "a:x",
+            "a:X",
             "a..b:80",
             "10.0.0.256:80",
             "amqp://a:53",
@@ -46,7 +52,7 @@ def test_context_of_source_can_contain_slashes():
             "tcp://a",
             "http://[",
         ),
-        *("http://u:canary@a", "http://a/\r\nX: canary", "a/b/c:99999", "a:80/canary", "http://a/" + "x" * 3000),
+        *("http://u:canary@a", "http://a/\r\nX: canary", "a/b/c:99999", "a:0/canary", "http://a/" + "x" * 3000),
     ],
     ids=lambda text: text[:20],
 )

@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.base.model.shared_exposure import OWN_ZONE, SHARED_NAMESPACE, STANDARD_ZONE
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath, Obstacle
+from meshkit.diagnosis.trace.exposed.names import ExposedName
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import reader
 from meshkit.services.exports.pod.documents import State
 from meshkit.services.expose import members, proxy_config
-
-LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
-ZONES = "|".join(map(re.escape, (STANDARD_ZONE, OWN_ZONE)))
-FULL_NAME = re.compile(rf"(?:({LABEL}\.{LABEL})\.)?({LABEL})\.({LABEL})\.svc\.(?:{ZONES})\.?")
-"""The member, the name and the namespace in a name that callers resolve."""
 
 
 @dataclass(frozen=True)
@@ -33,12 +28,11 @@ class ExportName:
     member: str = ""
 
     @classmethod
-    def parse(cls, datacenter: str, namespace: str, host: str) -> ExportName:
-        """Read a full name or ``[MEMBER.]NAME``. Alerts name the proxies' namespace instead of the Service's."""
-        if full := FULL_NAME.fullmatch(host):
-            return cls(datacenter, namespace=full[3], name=full[2], member=full[1] or "")
-        member, _, name = host.rpartition(".")
-        return cls(datacenter, "" if namespace == SHARED_NAMESPACE else namespace, name=name, member=member)
+    def create(cls, named: ExposedName) -> ExportName:
+        """Return the export that an argument names. Alerts name the proxies' namespace instead of the Service's."""
+        host = named.host
+        namespace = "" if named.place.namespace == SHARED_NAMESPACE else named.place.namespace
+        return cls(named.place.datacenter, host.namespace or namespace, name=host.name, member=host.member)
 
     def is_for(self, exposure: Exposure) -> bool:
         """Return whether this names an exposure or a part of it, without regard to the member."""

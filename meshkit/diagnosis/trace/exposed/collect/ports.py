@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from functools import partial
 
@@ -11,66 +10,52 @@ from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.exposed.collect import exports
-from meshkit.diagnosis.trace.exposed.collect.exports import FULL_NAME, LABEL, ZONES, ExportName
+from meshkit.diagnosis.trace.exposed.collect.exports import ExportName
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.exposed.names import ExposedName, Origin
+from meshkit.diagnosis.trace.hops import ServicePath
 from meshkit.diagnosis.trace.mesh.collect.gather import READ_END_S
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.expose import members
 
-SOURCE = re.compile(rf"([^/]+)/({LABEL})(?:/([a-z0-9][-a-z0-9.]{{0,252}}))?")
-DOMAIN = r"(?:\.\2\.svc(?:\.cluster\.local)?)?"
-"""The end of a full name, with the destination's namespace."""
-
-HOST = rf"(?:{LABEL}\.)?{LABEL}|(?:(?:{LABEL}\.){{2}}){{1,2}}svc\.(?:{ZONES})"
-DESTINATION = re.compile(rf"([^/]+)/(?:({LABEL})/)?({HOST}){DOMAIN}(?::([0-9]{{1,5}}))?")
 MAX_MEMBERS = 16
 """The most members that one trace calls."""
 
 
-def has_kubernetes_form(source: str, destination: str) -> bool:
-    """Return whether an argument has a third part or a port, so that it can't name a Consul service."""
-    return source.count("/") > 1 or destination.count("/") > 1 or ":" in destination.partition("/")[2]
-
-
-def is_exposure(federation: Federation, source: str, destination: str) -> bool:
+def is_exposure(federation: Federation, source: Origin, destination: ExposedName) -> bool:
     """Return whether the destination is an exposed or imported Service, other than the source cluster's own Service."""
-    here = SOURCE.fullmatch(source)
-    there = DESTINATION.fullmatch(destination)
-    if not here or not there or here[1] not in {dc.name for dc in federation.datacenters}:
+    origin = source.place
+    there = destination.place
+    name = destination.host.name
+    if destination.host.is_full or origin.datacenter not in {dc.name for dc in federation.datacenters}:
         return False
-    origin = Place(here[1], here[2])
-    (datacenter, namespace, name, _) = there.groups("")
-    if FULL_NAME.fullmatch(name):
-        return False
-    name = name.rpartition(".")[2]
     for each in federation.exposures:
         is_caller = _find_caller(each, origin) in each.callers
         places = [*each.callers] if each.has_name(name) else []
-        if (each.has_name(name) or name == each.service) and (is_caller or datacenter != origin.datacenter):
+        if (each.has_name(name) or name == each.service) and (is_caller or there.datacenter != origin.datacenter):
             places += each.servers
-        if any(place.datacenter == datacenter and namespace in ("", place.namespace) for place in places):
+        if any(place.datacenter == there.datacenter and there.namespace in ("", place.namespace) for place in places):
             return True
     return False
 
 
-def may_be_export(federation: Federation, source: str, destination: str) -> bool:
+def may_be_export(federation: Federation, source: Origin, destination: ExposedName) -> bool:
     """Return whether the destination may be an exported Service, other than the source cluster's own Service."""
-    here = SOURCE.fullmatch(source)
-    there = DESTINATION.fullmatch(destination)
-    if not here or not there or not {here[1], there[1]} <= {dc.name for dc in federation.datacenters}:
+    here = source.place.datacenter
+    there = destination.place.datacenter
+    if not {here, there} <= {dc.name for dc in federation.datacenters}:
         return False
-    return bool(federation.service_exports and (here[1] != there[1] or FULL_NAME.fullmatch(there[3])))
+    return bool(federation.service_exports and (here != there or destination.host.is_full))
 
 
-def find_exported(context: Context, source: str, destination: str) -> list[ExposedPath]:
+def find_exported(context: Context, source: Origin, destination: ExposedName) -> list[ExposedPath]:
     """Return the paths to all ports of an exported Service. An exposure with the same name takes precedence."""
-    (here, origin_namespace, workload), (there, namespace, name, _) = parse_arguments(source, destination)
-    origin = Place(find_datacenter(context, here).name, origin_namespace)
+    origin = _check_place(context, source.place)
     if is_exposure(context.federation, source, destination) and not context.federation.is_shared(origin):
         return []
-    wanted = ExportName.parse(there, namespace, name)
-    paths = exports.find_paths(context, origin, wanted, workload)
-    if not paths and FULL_NAME.fullmatch(name):
+    wanted = ExportName.create(destination)
+    paths = exports.find_paths(context, origin, wanted, source.workload)
+    if not paths and destination.host.is_full:
         hint = "correct the name, or create a ServiceExport next to the Service. List all: meshkit expose list"
         if not context.federation.service_exports:
             hint = "turn on ServiceExports: meshkit federate --service-exports"
@@ -81,48 +66,38 @@ def find_exported(context: Context, source: str, destination: str) -> list[Expos
     return paths
 
 
-def parse_arguments(source: str, destination: str) -> tuple[Sequence[str], Sequence[str]]:
-    """Return the parts of both arguments, or raise UsageError. Missing parts are empty."""
-    hint = "follow this example: meshkit trace aks/shop eks/shop/backend:8080"
-    expected = "expected DATACENTER/SERVICE or CLUSTER/NAMESPACE"
-    if not (here := SOURCE.fullmatch(source)):
-        raise UsageError(f"invalid source {source!r}: {expected}[/WORKLOAD]", hint)
-    if not (there := DESTINATION.fullmatch(destination)):
-        raise UsageError(f"invalid destination {destination!r}: {expected}/NAME[:PORT]", hint)
-    return here.groups(""), there.groups("")
-
-
-def find_paths(context: Context, source: str, destination: str) -> list[ExposedPath]:
-    """Return a path for each named port, or nothing if the arguments name Consul services. Raise UsageError."""
-    if not has_kubernetes_form(source, destination) and not _is_import(context, source, destination):
-        return []
+def find_paths(context: Context, source: Origin, destination: ExposedName) -> list[ExposedPath]:
+    """Return a path for each named port, or raise UsageError."""
     paths = find_exported(context, source, destination) or _find_exposed(context, source, destination)
-    _, (_, _, name, number) = parse_arguments(source, destination)
-    named = [each for each in paths if not number or each.port.port == int(number)]
+    named = [each for each in paths if not destination.port or each.port.port == int(destination.port)]
     if not named:
         ports = ", ".join(map(str, sorted({each.port.port for each in paths})))
-        hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination.rpartition(':')[0]}"
-        raise UsageError(f"port {number} of {name} is not exposed", hint)
+        hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination}"
+        raise UsageError(f"port {destination.port} of {destination.host.text} is not exposed", hint)
     return [each for each in named if each.is_exposed] or named[:1]
 
 
-def _find_exposed(context: Context, source: str, destination: str) -> list[ExposedPath]:
-    (here, origin_namespace, workload), (there, namespace, name, _) = parse_arguments(source, destination)
-    member, _, name = name.rpartition(".")
-    origin = Place(find_datacenter(context, here).name, origin_namespace)
-    found = _find_exposures(context, origin, Place(find_datacenter(context, there).name, namespace), name)
+def _check_place(context: Context, place: Place) -> Place:
+    """Return the place, or raise UsageError if the federation lacks its datacenter."""
+    find_datacenter(context, place.datacenter)
+    return place
+
+
+def _find_exposed(context: Context, source: Origin, destination: ExposedName) -> list[ExposedPath]:
+    origin = source.place
+    found = _find_exposures(context, origin, _check_place(context, destination.place), destination.host.name)
     paths = []
     for exposure, server in found:
-        for part in _choose_members(exposure, member, source, server):
+        for part in _choose_members(exposure, destination.host.member, source, server):
             caller = _find_caller(part, origin)
             paths += [
-                ExposedPath(exposure=part, port=port, origin=origin, caller=caller, server=server, workload=workload)
+                ExposedPath(part, port, origin=origin, caller=caller, server=server, workload=source.workload)
                 for port in part.ports
             ]
     return paths
 
 
-def _choose_members(exposure: Exposure, member: str, source: str, server: Place) -> Sequence[Exposure]:
+def _choose_members(exposure: Exposure, member: str, source: Origin, server: Place) -> Sequence[Exposure]:
     """Return the named member of a headless Service, or all of them. Raise UsageError."""
     parts = [each for each in exposure.split() if member in ("", each.member)]
     if member and not exposure.headless:
@@ -139,10 +114,12 @@ def _choose_members(exposure: Exposure, member: str, source: str, server: Place)
     return parts
 
 
-def _is_import(context: Context, source: str, destination: str) -> bool:
+def is_import(context: Context, ends: ServicePath) -> bool:
     """Return whether two-part arguments name a caller and its exposure, and not two services in Consul."""
-    (here, namespace) = source.split("/")
-    (there, name) = destination.split("/")
+    here = ends.source.datacenter
+    namespace = ends.source.service
+    there = ends.destination.datacenter
+    name = ends.destination.service
     named = (each for each in context.federation.exposures if each.has_name(name))
     if not any(_find_caller(each, Place(here, namespace)) in each.callers for each in named):
         return False

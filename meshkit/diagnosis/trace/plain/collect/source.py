@@ -17,7 +17,6 @@ from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, is_in_ra
 from meshkit.diagnosis.trace.plain.collect.containers import find_reusable
 from meshkit.diagnosis.trace.plain.collect.objects import STAND_IN_LABEL, WORKLOADS, Objects
 from meshkit.diagnosis.trace.plain.collect.workloads import KINDS, get_controller
-from meshkit.diagnosis.trace.plain.short_forms import KindName
 from meshkit.diagnosis.trace.plain.sidecars import find_init_container, get_application
 
 APP_LABELS = ("app.kubernetes.io/name", "app")
@@ -37,7 +36,7 @@ def find_pod(kube: Kube, source: ObjectName, image: str) -> Manifest:
     """Return a running or initializing pod with this name, or of the workload or app with this name."""
     pods = kube.list("Pod", source.namespace, selector=f"!{STAND_IN_LABEL}")
     hint = f"list the pods: {kubectl(kube.context, source.namespace)} get pods"
-    kind = source.kind if isinstance(source, KindName) else ""
+    kind = source.kind
     found = _select_by_kind(kube, source, kind, pods) if kind else _select_pods(kube, source, pods)
     if found is None:
         names = {name for pod in pods for name in (get_name(pod), *map(get_labels(pod).get, APP_LABELS)) if name}

@@ -1,4 +1,4 @@
-"""Expand arguments in the style of kubectl, such as ``deploy/caller`` and ``svc/web``, without contacting a cluster.
+"""Parse the forms that need no federation: URLs, full names, and short names such as ``deploy/caller``.
 
 Errors quote an argument only if it has the form of a name, because other texts can contain passwords.
 """
@@ -10,10 +10,19 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from meshkit.base.errors import UsageError
-from meshkit.diagnosis.trace.plain import arguments
-from meshkit.diagnosis.trace.plain.arguments import LABEL, MAX_PORT, ObjectName, Target
+from meshkit.diagnosis.trace.plain.arguments import (
+    LABEL,
+    MAX_PORT,
+    ObjectName,
+    Target,
+    create_destination_error,
+    parse_target,
+)
 
 NAME = r"[a-z0-9][-a-z0-9.]{0,252}"
+MAX_LENGTH = 2048
+WORKLOAD = re.compile(rf"(.+)/({LABEL})/({NAME})")
+SERVICE = re.compile(rf"(.+)/({LABEL})/({LABEL})(?::({LABEL}))?")
 SHORT = re.compile(rf"(?:(?P<prefix>[-a-zA-Z0-9.]{{1,63}})/)?(?P<name>{NAME})(?::(?P<port>{LABEL}))?")
 SERVICE_HOST = re.compile(rf"(?P<name>[a-z][-a-z0-9]{{0,62}})(?:\.(?P<namespace>{LABEL})(?:\.svc(?:\.[-a-z.]*)?)?)?")
 HOST_WITH_PATH = re.compile(r"(?:[-\w.]+|\[[0-9a-fA-F:.]+\]):[0-9]+/")
@@ -26,14 +35,9 @@ SPELLINGS = {
     "ReplicaSet": r"(rs|replicasets?)((\.v1)?\.apps)?",
     "Job": r"jobs?((\.v1)?\.batch)?",
 }
+EXPECTED_DESTINATION = "expected a URL, HOST:PORT or CONTEXT/NAMESPACE/SERVICE[:PORT]"
+FULL_EXAMPLE = "follow this example: meshkit trace eks/shop/frontend http://backend.example:8080"
 EXAMPLE = "follow this example: meshkit trace deploy/frontend svc/backend -n shop"
-
-
-@dataclass(frozen=True)
-class KindName(ObjectName):
-    """An object of the kind that the user named."""
-
-    kind: str = ""
 
 
 @dataclass(frozen=True)
@@ -44,6 +48,10 @@ class ShortName:
     kind: str = ""
     namespace: str = ""
     port: str = ""
+
+    def expand(self, context: str, namespace: str) -> ObjectName:
+        """Return the full name. ``namespace`` applies if the argument has none."""
+        return ObjectName(context, self.namespace or namespace, self.name, port=self.port, kind=self.kind)
 
 
 def parse_short(text: str) -> ShortName | None:
@@ -68,7 +76,7 @@ def parse_source(text: str) -> ShortName | ObjectName:
     if "://" in text:
         raise UsageError("invalid source: expected a workload or pod, and the URL after it", hint=EXAMPLE)
     if text.count("/") > 1:
-        return arguments.parse_source(text)
+        return _parse_full_source(text)
     if not (short := parse_short(text)) or short.port:
         raise UsageError("invalid source: expected KIND/NAME, NAMESPACE/NAME or CONTEXT/NAMESPACE/WORKLOAD", EXAMPLE)
     return short
@@ -76,13 +84,13 @@ def parse_source(text: str) -> ShortName | ObjectName:
 
 def parse_destination(text: str, path: str, is_context: Callable[[str], bool]) -> ShortName | ObjectName | Target:
     """Parse a destination. ``HOST:PORT`` stays a host that the source resolves, even if a Service has that name."""
-    if HOST_WITH_PATH.match(text) and text.isprintable() and " " not in text and len(text) <= arguments.MAX_LENGTH:
-        service = arguments.SERVICE.fullmatch(text)
+    if HOST_WITH_PATH.match(text) and text.isprintable() and " " not in text and len(text) <= MAX_LENGTH:
+        service = SERVICE.fullmatch(text)
         if not service or not is_context(service[1]):
-            return arguments.parse_target(text, path)
+            return parse_target(text, path)
     short = parse_short(text)
     if not short or ("/" not in text and short.port.isdigit()):
-        return arguments.parse_destination(text, path)
+        return _parse_full_destination(text, path)
     if short.port.isdigit() and not 1 <= int(short.port) <= MAX_PORT:
         raise UsageError(f"invalid destination: expected a port from 1 to {MAX_PORT}", hint=EXAMPLE)
     if short.kind == "Pod":
@@ -96,6 +104,22 @@ def parse_destination(text: str, path: str, is_context: Callable[[str], bool]) -
     return ShortName(host["name"], kind=short.kind, namespace=host["namespace"] or short.namespace, port=short.port)
 
 
-def expand(short: ShortName, context: str, namespace: str) -> KindName:
-    """Return the full name. ``namespace`` applies if the argument has none."""
-    return KindName(context, short.namespace or namespace, short.name, port=short.port, kind=short.kind)
+def _parse_full_source(text: str) -> ObjectName:
+    """Parse ``CONTEXT/NAMESPACE/WORKLOAD``. The context can contain slashes, as the ARNs of EKS do."""
+    if len(text) > MAX_LENGTH or not (found := WORKLOAD.fullmatch(text)):
+        raise UsageError("invalid source: expected CONTEXT/NAMESPACE/WORKLOAD", hint=FULL_EXAMPLE)
+    return ObjectName(*found.groups())
+
+
+def _parse_full_destination(text: str, path: str) -> Target | ObjectName:
+    """Parse a URL, ``HOST:PORT`` or ``CONTEXT/NAMESPACE/SERVICE[:PORT]``. Errors never quote the text."""
+    if len(text) > MAX_LENGTH or not text.isprintable() or " " in text.rpartition("/")[2]:
+        raise create_destination_error(f"expected at most {MAX_LENGTH} characters and no spaces")
+    if "://" in text or "/" not in text:
+        return parse_target(text, path)
+    if not (found := SERVICE.fullmatch(text)):
+        raise create_destination_error(EXPECTED_DESTINATION)
+    service = ObjectName(*found.groups(""))
+    if service.port.isdigit() and not 1 <= int(service.port) <= MAX_PORT:
+        raise create_destination_error(f"expected a port from 1 to {MAX_PORT}")
+    return service

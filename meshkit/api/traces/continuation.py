@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.api import traces
+from meshkit.api.traces import federated
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
@@ -17,11 +17,9 @@ from meshkit.diagnosis.trace.exposed import continuation
 from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
 from meshkit.diagnosis.trace.exposed.collect import exports, imports
 from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS
-from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.continuation import Handover
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
-from meshkit.diagnosis.trace.plain.collect.backends import CLUSTER_NAME
 from meshkit.diagnosis.trace.result import Diagnosis, PathService
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
@@ -37,14 +35,11 @@ class Continuation:
     source: ObjectName
     destination: Target | ObjectName
     options: TraceOptions
+    is_export: bool
+    """Whether the destination is a name that meshkit's DNS server for exports answers."""
 
-    def follow(self, near: Diagnosis) -> Diagnosis:
-        """Return the diagnosis of the whole path, which is ``near`` unless it leads to an imported Service."""
-        candidates = near.services or self._guess_deleted(near)
-        imported = (each for each in candidates if imports.is_import(self.clusters[each.context], each))
-        service = self._find_exported() or next(imported, None)
-        if service is None:
-            return near
+    def follow(self, near: Diagnosis, service: PathService) -> Diagnosis:
+        """Return the diagnosis of the whole path. ``near`` is the diagnosis up to the imported Service."""
         if self.options.via == "objects":
             return self._stop(near, service, "--via objects sends no requests")
         try:
@@ -54,35 +49,16 @@ class Continuation:
         except MeshkitError as error:
             return self._stop(near, service, error.message)
 
-    def _find_exported(self) -> PathService | None:
-        """Return the Service in a name that meshkit's DNS server for exports answers, if the cluster has one."""
-        target = self.destination
-        if not isinstance(target, Target) or not (full := exports.FULL_NAME.fullmatch(target.host)):
-            return None
-        service = PathService(self.source.cluster, full[3], name=full[2], port=target.port, member=full[1] or "")
-        return service if imports.has_controller(self.clusters[service.context], service) else None
-
     def _find_paths(self, context: Context, service: PathService) -> list[ExposedPath]:
         datacenter = next((dc.name for dc in context.clusters if dc.context == service.context), "")
         if context.federation.is_shared(Place(datacenter, service.namespace)):
             wanted = exports.ExportName(datacenter, namespace="", name=service.name)
-        elif self._find_exported():
+        elif self.is_export:
             wanted = exports.ExportName(datacenter, service.namespace, name=service.name, member=service.member)
         else:
             return imports.find_paths(context.federation, service)
         paths = exports.find_paths(context, Place(datacenter, self.source.namespace), wanted)
         return [each for each in paths if each.port.port == service.port]
-
-    def _guess_deleted(self, near: Diagnosis) -> Iterator[PathService]:
-        """Yield the Services that a name would refer to if it resolved."""
-        target = self.destination
-        if near.first_broken != "dns" or not isinstance(target, Target):
-            return
-        first, _, rest = target.host.partition(".")
-        for member, name in (("", target.host), (first, rest)):
-            if parts := CLUSTER_NAME.fullmatch(name):
-                namespace = parts[2] or self.source.namespace
-                yield PathService(self.source.cluster, namespace, name=parts[1], port=target.port, member=member)
 
     def _trace_exposure(self, context: Context, near: Diagnosis, service: PathService) -> Diagnosis:
         paths = self._find_paths(context, service)
@@ -95,7 +71,7 @@ class Continuation:
             raise MeshkitError(f"your kubeconfig has no context for {paths[0].server.datacenter}")
         url_path = self.destination.path if isinstance(self.destination, Target) else self.options.path
         headers = self.options.headers if traced[0].port.protocol != "tcp" else ()
-        far = traces.trace_exposure(context, traced, Request(url_path, headers))
+        far = federated.trace_exposure(context, traced, TraceOptions(url_path, headers=headers))
         if len(traced) < len(paths):
             why = f"a trace follows up to {MAX_MEMBERS} paths, to clusters in your kubeconfig"
             far = replace(far, unavailable=(*far.unavailable, (f"{len(paths) - len(traced)} more paths", why)))

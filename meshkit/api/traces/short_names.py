@@ -19,45 +19,45 @@ from meshkit.clusters.backends.kubeconfig_entries import (
 )
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.contexts import find_context
-from meshkit.diagnosis.trace.plain import short_forms
+from meshkit.diagnosis.trace.arguments.plain_forms import ShortName, check_namespace
+from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
-from meshkit.diagnosis.trace.plain.short_forms import ShortName
 from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.state import state_directory
 from meshkit.mesh.federation.state.state_directory import State
 
 
-def expand(
-    source: str, destination: str, *, contexts: Sequence[str], namespace: str, path: str
-) -> tuple[ObjectName, ObjectName | Target]:
+def expand(arguments: Arguments, contexts: Sequence[str], namespace: str) -> tuple[ObjectName, ObjectName | Target]:
     """Return both arguments in their full form. A short destination is in the source's cluster."""
-    start = short_forms.parse_source(source)
-    end = short_forms.parse_destination(destination, path, is_context)
+    start, end = arguments.get_plain()
     if namespace:
-        short_forms.check_namespace(namespace)
+        check_namespace(namespace)
     if isinstance(start, ShortName):
         context = _find_home(contexts)
         _check_prefix(start, context, "NAMESPACE")
         if not context:
-            raise _create_context_error(source, str(end) if isinstance(end, Target) else destination, namespace)
-        start = short_forms.expand(start, context, namespace or read_namespace(context))
-        short_forms.check_namespace(start.namespace)
+            shown = str(end) if isinstance(end, Target) else arguments.destination.text
+            raise _create_context_error(arguments.source.text, shown, namespace)
+        start = start.expand(context, namespace or read_namespace(context))
+        check_namespace(start.namespace)
     if isinstance(end, ShortName):
         _check_prefix(end, start.cluster, start.namespace)
-        end = short_forms.expand(end, start.cluster, namespace or start.namespace)
+        end = end.expand(start.cluster, namespace or start.namespace)
     return start, end
 
 
-def is_short(source: str, destination: str, choice: FederationChoice) -> bool:
+def is_short(arguments: Arguments, choice: FederationChoice) -> bool:
     """Return whether the arguments are in the style of kubectl. A datacenter wins over a namespace with its name."""
-    start = short_forms.parse_short(source)
-    end = short_forms.parse_short(destination)
-    prefixes = {text.partition("/")[0] for text in (source, destination) if text.count("/") == 1}
-    lacks_namespace = destination.count("/") > 1 and is_datacenter(source)
+    source = arguments.source
+    destination = arguments.destination
+    start = source.short
+    end = destination.short
+    prefixes = {each.prefix for each in (source, destination) if each.slashes == 1}
+    lacks_namespace = destination.slashes > 1 and not source.slashes and is_datacenter(source.prefix)
     if lacks_namespace or any(is_datacenter(each) for each in prefixes):
         return False
-    if source.count("/") > 1:
+    if arguments.has_workload:
         return bool(end and end.kind)
     if not start or choice.name:
         return False

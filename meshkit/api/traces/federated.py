@@ -1,0 +1,79 @@
+"""Resolve and trace paths through a federation."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Sequence
+from dataclasses import replace
+
+from meshkit.api.traces import outages
+from meshkit.api.traces.paths import ExposurePath, SidecarPath
+from meshkit.base.errors import UsageError
+from meshkit.base.model.federation import Federation
+from meshkit.diagnosis.trace.arguments.readings import Arguments
+from meshkit.diagnosis.trace.exposed.collect import ports
+from meshkit.diagnosis.trace.exposed.collect.gather import trace_ports
+from meshkit.diagnosis.trace.exposed.collect.requests import Request
+from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
+from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.mesh.collect import gather
+from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
+from meshkit.diagnosis.trace.plain.arguments import (
+    TraceOptions,
+)
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.state.state_directory import State
+
+
+def is_carried(caller: Caller, federation: Federation, state: State, arguments: Arguments) -> bool:
+    """Return whether the destination is an exposed or exported Service. Only the clusters store the exports."""
+    try:
+        source, destination = arguments.get_exposed()
+    except UsageError:
+        return False
+    if ports.is_exposure(federation, source, destination):
+        return True
+    if not ports.may_be_export(federation, source, destination):
+        return False
+    with caller.connect(federation, state) as context:
+        return bool(ports.find_exported(context, source, destination))
+
+
+def resolve(context: Context, arguments: Arguments) -> SidecarPath | ExposurePath:
+    """Return the path that the arguments name in a federation, or raise UsageError."""
+    if arguments.has_kubernetes_form or ports.is_import(context, arguments.get_services()):
+        return ExposurePath(context, ports.find_paths(context, *arguments.get_exposed()))
+    ends = arguments.get_services()
+    _check_datacenter(context.federation, ends.source)
+    _check_datacenter(context.federation, ends.destination)
+    return SidecarPath(context, ends)
+
+
+def trace_sidecars(context: Context, ends: ServicePath, options: TraceOptions, *, by_name: bool) -> Diagnosis:
+    """Send a request from one service to the other, and find the first broken hop."""
+    began = context.clock.monotonic()
+    evidence = gather.Trace(context, ends, options.path, by_name, headers=options.headers)()
+    found = mesh_follow_ups.conclude(context, evidence)
+    pair = ends.source.datacenter, ends.destination.datacenter
+    found = outages.add_for_mesh(context, found, [pair], ends.destination.service)
+    return replace(found, took_s=context.clock.monotonic() - began)
+
+
+def trace_exposure(context: Context, paths: Sequence[ExposedPath], options: TraceOptions) -> Diagnosis:
+    """Send a request to each exposed port, and return the diagnosis of the worst one."""
+    began = context.clock.monotonic()
+    found = exposed_follow_ups.conclude(context, trace_ports(context, paths, Request(options.path, options.headers)))
+    pairs = {(each.caller.datacenter, each.server.datacenter) for each in paths}
+    found = outages.add_for_mesh(context, found, pairs, paths[0].exposure.name)
+    return replace(found, took_s=context.clock.monotonic() - began)
+
+
+def _check_datacenter(federation: Federation, end: ServiceRef) -> None:
+    known = [dc.name for dc in federation.datacenters]
+    if end.datacenter not in known:
+        near = difflib.get_close_matches(end.datacenter, known, 1)
+        hint = f"use {near[0]}/{end.service}" if near else f"use one of these datacenters: {', '.join(known)}"
+        raise UsageError(f"federation {federation.name} has no datacenter {end.datacenter}", hint=hint)

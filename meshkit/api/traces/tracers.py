@@ -1,0 +1,73 @@
+"""Parse the arguments of a trace, resolve them into a path, and run that path's tracer."""
+
+from __future__ import annotations
+
+from meshkit.api.traces import imported, outages, resolution
+from meshkit.api.traces.paths import ExposurePath, PlainPath, SidecarPath, TracePath
+from meshkit.api.traces.short_names import is_context
+from meshkit.clusters import clients
+from meshkit.diagnosis.trace.arguments.readings import parse_arguments
+from meshkit.diagnosis.trace.plain.arguments import (
+    ObjectName,
+    Target,
+    TraceOptions,
+)
+from meshkit.diagnosis.trace.plain.collect.pod_target import read_pod_target
+from meshkit.diagnosis.trace.plain.collect.tracer import Tracer
+from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+
+
+def trace_any(  # noqa: PLR0913 - the options of the command
+    caller: Caller, source: str, destination: str, choice: FederationChoice, options: TraceOptions, *, by_name: bool
+) -> Diagnosis:
+    """Trace through a federation if the arguments name its services or one of its exposures, and else without."""
+    arguments = parse_arguments(source, destination, options.path, is_context)
+    with resolution.resolve(caller, arguments, choice, options) as path:
+        return trace(caller, path, options, by_name=by_name)
+
+
+def trace_workload(
+    caller: Caller, source: str, destination: str, choice: FederationChoice, options: TraceOptions
+) -> Diagnosis:
+    """Trace from a workload without searching for a federation. Only the choice's contexts and namespace count."""
+    arguments = parse_arguments(source, destination, options.path, is_context)
+    return trace(caller, resolution.resolve_plain(arguments, choice.contexts, choice.namespace), options)
+
+
+def trace(caller: Caller, path: TracePath, options: TraceOptions, *, by_name: bool = False) -> Diagnosis:
+    """Send requests along a path, and find the first broken hop."""
+    match path:
+        case PlainPath():
+            return _trace_plain(caller, path, options)
+        case SidecarPath(context, ends):
+            from meshkit.api.traces.federated import trace_sidecars
+
+            return trace_sidecars(context, ends, options, by_name=by_name)
+        case ExposurePath(context, ports):
+            from meshkit.api.traces.federated import trace_exposure
+
+            return trace_exposure(context, ports, options)
+
+
+def _trace_plain(caller: Caller, path: PlainPath, options: TraceOptions) -> Diagnosis:
+    """Trace from a workload, and continue through an imported Service."""
+    start = path.source
+    end = path.destination
+    session = clients.connect(path.clusters, caller.observe, caller.timeout_s)
+    if isinstance(end, ObjectName) and end.kind == "Pod":
+        end = read_pod_target(session.kube[end.cluster], end, options.path)
+    near = Tracer(
+        session=session, title=path.title, source=start, destination=end, options=options, confirm=caller.confirm
+    ).run()
+    address = (end.host, end.port) if isinstance(end, Target) else ("", 0)
+    near = outages.add_for_address(session, near, start.cluster, address)
+    exported = imported.find_by_name(session.kube, start, end)
+    if not (service := exported or imported.find_on_path(session.kube, start, end, near)):
+        return near
+
+    from meshkit.api.traces.continuation import Continuation
+
+    rest = Continuation(caller, session.kube, source=start, destination=end, options=options, is_export=bool(exported))
+    return rest.follow(near, service)
