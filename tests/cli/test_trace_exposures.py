@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 
 from cli.test_support_bundle import read_archive
+from cli.test_trace_short_forms import write_kubeconfig
 from fakes import evidence
 from fakes.proxies import FakeProxies
 from meshkit.api.traces import federated, resolution, tracers
@@ -24,6 +25,7 @@ from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED
 from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Rule
+from meshkit.diagnosis.trace.result import PathService
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.configs import get_identity
@@ -105,6 +107,18 @@ def test_only_exposures_are_traced_through_federation(shop, monkeypatch):
     shop.run("trace eks/shop/worker eks/shop/backend")
     assert plain == [*others, "eks/shop/backend"]
     assert "support only --path" in shop.run(f"trace {PATH} --watch", 2).err
+
+
+@pytest.mark.parametrize(
+    "end", [{"services": (PathService("aks", "web", name="api", port=8080),)}, {"first_broken": "dns"}]
+)
+def test_trace_from_workload_continues_at_imported_service(shop, monkeypatch, tmp_path, end):
+    write_kubeconfig(tmp_path)
+    monkeypatch.setattr(tracers.Tracer, "run", lambda _: replace(diagnose(evidence.healthy()), **end))
+    line = "trace aks/web/frontend http://api:8080 -o json"
+
+    assert "HTTP status 200 in eks" in shop.run(line).out
+    assert "--via objects sends no requests" in shop.run(f"{line} --via objects").out
 
 
 def test_wrong_arguments_get_hints(shop):

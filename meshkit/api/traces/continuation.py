@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.cause import fill_placeholders
 from meshkit.diagnosis.trace.exposed import continuation
 from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
 from meshkit.diagnosis.trace.exposed.collect import exports, imports
-from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS
+from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS, find_imported
 from meshkit.diagnosis.trace.exposed.continuation import Handover
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
@@ -56,7 +56,7 @@ class Continuation:
         elif self.is_export:
             wanted = exports.ExportName(datacenter, service.namespace, name=service.name, member=service.member)
         else:
-            return imports.find_paths(context.federation, service)
+            return find_imported(context.federation, service)
         paths = exports.find_paths(context, Place(datacenter, self.source.namespace), wanted)
         return [each for each in paths if each.port.port == service.port]
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 
 SERVICE_NAME = re.compile(r"[a-zA-Z0-9]([-a-zA-Z0-9]{0,62}[a-zA-Z0-9])?")
+"""The format of service names. They must be DNS labels as defined in RFC 1123."""
+
 CA = "meshkit-ca"
 SERVER_CERT = "meshkit-server-cert"
 FUTURE_CERTS = "meshkit-future-certs"

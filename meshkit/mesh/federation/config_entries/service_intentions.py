@@ -19,7 +19,6 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import command_records
 
 TASK = "intentions"
-"""The format of service names. They must be DNS labels as defined in RFC 1123."""
 
 
 def validate_service_name(name: str) -> str:

@@ -1,4 +1,4 @@
-"""Recognize imported Services with only the rights of an application's team, and find their exposures."""
+"""Recognize imported Services, without access to their federation."""
 
 from __future__ import annotations
 
@@ -6,12 +6,9 @@ import json
 from contextlib import suppress
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.model.exposure import Place, split_all
-from meshkit.base.model.federation import Federation
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Kube, Ref
 from meshkit.clusters.protected_objects import is_managed
-from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.result import PathService
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
@@ -46,20 +43,3 @@ def read_imports(kube: Kube, service: PathService) -> list[Import]:
         ports: list[Import] = json.loads(document["data"][CONFIG_KEY])["imports"]
         return [each for each in ports if service.name in (each["service"], each["hostname"].rpartition(".")[2])]
     return []
-
-
-def find_paths(federation: Federation, service: PathService) -> list[ExposedPath]:
-    """Return the paths from an imported Service to all places that serve it. A headless one leads to all members."""
-    datacenter = next((dc.name for dc in federation.datacenters if dc.context == service.context), "")
-    caller = Place(datacenter, service.namespace)
-    paths = []
-    for part in split_all(federation.exposures):
-        is_named = service.name in (part.hostname, part.import_name) and service.member in ("", part.member)
-        if is_named and caller in part.callers:
-            paths += [
-                ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
-                for port in part.ports
-                if port.port == service.port
-                for server in part.servers
-            ]
-    return paths

@@ -15,6 +15,7 @@ from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.exposed.names import ExposedName, Origin
 from meshkit.diagnosis.trace.hops import ServicePath
 from meshkit.diagnosis.trace.mesh.collect.gather import READ_END_S
+from meshkit.diagnosis.trace.result import PathService
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.expose import members
 
@@ -75,6 +76,23 @@ def find_paths(context: Context, source: Origin, destination: ExposedName) -> li
         hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination}"
         raise UsageError(f"port {destination.port} of {destination.host.text} is not exposed", hint)
     return [each for each in named if each.is_exposed] or named[:1]
+
+
+def find_imported(federation: Federation, service: PathService) -> list[ExposedPath]:
+    """Return the paths from an imported Service to all places that serve it. A headless one leads to all members."""
+    datacenter = next((dc.name for dc in federation.datacenters if dc.context == service.context), "")
+    caller = Place(datacenter, service.namespace)
+    paths = []
+    for part in split_all(federation.exposures):
+        is_named = service.name in (part.hostname, part.import_name) and service.member in ("", part.member)
+        if is_named and caller in part.callers:
+            paths += [
+                ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
+                for port in part.ports
+                if port.port == service.port
+                for server in part.servers
+            ]
+    return paths
 
 
 def _check_place(context: Context, place: Place) -> Place:
