@@ -90,7 +90,11 @@ class Arguments:
 
     def get_plain(self) -> tuple[ShortName | ObjectName, ShortName | ObjectName | Target]:
         """Return the arguments as a workload and any destination, or raise UsageError."""
-        return _require(self.source.plain), _require(self.destination.plain)
+        if isinstance(self.source.plain, UsageError):
+            raise self.source.plain
+        if isinstance(self.destination.plain, UsageError):
+            raise self.destination.plain
+        return self.source.plain, self.destination.plain
 
     def check_federated(self) -> None:
         """Raise UsageError if the arguments can't name a path through any federation."""
