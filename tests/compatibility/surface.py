@@ -59,7 +59,7 @@ DOCUMENTS = {
     "/api/overview": "ui/overview.py:as_json report/status.py:problem_as_json",
     "/health": "probes/pod/pages.py:health",
     "/recent": "probes/pod/pages.py:recent probes/pod/recent.py:COLUMNS",
-    "/results": "probes/pod/pages.py:_results probes/evaluation/summary.py:as_json probes/probe.py:Series",
+    "/results": "probes/pod/pages.py:_results probes/evaluation/summary.py:as_json probes/series.py:Series",
     "/view": "probes/pod/pages.py:view probes/pod/pages.py:VIEW_FIELDS",
 }
 """The code that names the fields of each JSON document: a file, or a function, class or variable in a file."""
@@ -209,7 +209,8 @@ def find_agent_names() -> Names:
     yield "metrics", search(agent, r'"(meshkit_[a-z_]+|probe_success|probe_duration_seconds)"')
     documented = r"meshkit_(?:traffic|exposure|proxy|keeper|gateway|controller)_[a-z_]+"
     yield "metrics", search("docs/reference/metrics.md", documented)
-    yield "labels", search(agent, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
+    for files in (agent, "meshkit/base/pod/tasks.py"):
+        yield "labels", search(files, r'(?<![\w\]])\("([a-z_]+)", [a-z_]')
     yield "routes agent", search("meshkit/probes/pod/pages.py", r'"(/[a-z]+)": ')
     yield "routes ui", search("meshkit/ui/*.py", r'"(/api/[a-z]+)"')
 

@@ -59,4 +59,9 @@ class ConfigMapClient:
 
     def _request(self, method: str, path: str, item: Object | None = None) -> Object:
         with convert_errors():
-            return self._client.request(method, path, item)
+            found = self._client.request(method, path, item)
+        if not isinstance(found.get("items") or [], list):
+            raise UnreachableError("the API server returned an invalid list")
+        if item and "resourceVersion" not in found.get("metadata", {}):
+            raise UnreachableError("the API server did not return the stored ConfigMap")
+        return found

@@ -132,7 +132,7 @@ def test_stopped_install_reports_its_bug(caplog):
     assert list_logged(caplog) == [KeyError]
 
 
-def test_server_logs_bug_of_page_without_its_text(capsys):
+def test_server_logs_bug_of_page_without_its_text(capsys, logged_bugs):
     with server.create_server("127.0.0.1", 0, {"/": lambda _: fail(KeyError("private"))}) as serving:
         client = http.client.HTTPConnection(*serving.server_address)
         client.request("GET", "/")
@@ -142,6 +142,7 @@ def test_server_logs_bug_of_page_without_its_text(capsys):
         client.close()
     logged = capsys.readouterr().err
     assert ' in fail", "KeyError"]' in logged
+    assert isinstance(logged_bugs.pop(), KeyError)
     assert "private" not in logged
 
 
