@@ -24,11 +24,12 @@ from meshkit.base.errors import PAGES as ERRORS
 from meshkit.cli.app import app
 from meshkit.diagnosis.health.catalog import CHECKS
 from meshkit.diagnosis.trace.cause import PAGE_NAMES, Cause, fill_placeholders
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.diagnosis.trace.families import FAMILIES
 from meshkit.diagnosis.trace.hops import DESCRIPTIONS, PLAIN_HOPS
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Rule
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.mesh.consul import images, versions
 from meshkit.mesh.consul.capabilities import CAPABILITIES
@@ -69,7 +70,10 @@ def _render_command(command: Any, path: tuple[str, ...]) -> Iterator[str]:
 
 
 def _render_causes(_: str) -> str:
-    parts = []
+    parts = ["## Families\n\nA fault can have another code on each kind of path.\n\n| Fault | Codes |\n|---|---|\n"]
+    for family, codes in FAMILIES.items():
+        parts.append(f"| {_capitalize(family)} | {', '.join(f'[{code}](#{code})' for code in codes)} |\n")
+    parts.append("\n")
     for hop, description in DESCRIPTIONS.items():
         parts += [f"## {_capitalize(hop)}\n\n{_capitalize(description)}.\n\n"]
         parts += [_render_cause(cause) for cause in MESH_CAUSES if cause.hop == hop]

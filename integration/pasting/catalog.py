@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.mesh.checks.check import fill_fix
 from meshkit.mesh.consul.names import GATEWAY_SERVICE, probe_service
 from meshkit.mesh.federation import connections
@@ -78,7 +78,7 @@ def _render_fixes(context: Context, path: ServicePath) -> Iterator[tuple[str, st
             for end in (path.source, path.destination)
         ]
         detected = replace(cause, detect=lambda _, found=found: found)  # type: ignore[misc]
-        yield from ((cause.code, finding.fix) for finding in evaluate(traces[-1], detected))
+        yield from ((cause.code, finding.fix) for finding in MESH_PATH.evaluate(traces[-1], detected))
 
 
 def _name_node(context: Context, cause: Cause[Evidence], datacenter: str) -> dict[str, str]:

@@ -12,6 +12,8 @@ from verdict.breaking.base import denied
 from verdict.breaking.caller_faults import CALLER_FAULTS
 from verdict.breaking.outages import OUTAGES
 
+from meshkit.lab import cluster_registry, wan
+
 pytestmark = pytest.mark.lab
 SLOW = """cat > /tmp/slow << 'END'
 sleep 2; printf 'HTTP/1.1 200 OK\\r\\nContent-Length: 0\\r\\n\\r\\n'; sleep 1
@@ -142,6 +144,20 @@ def test_slow_application_degrades_path(shop):
     found = trace_exposure(shop, "pair", "--path=/slow")
     require_cause(found, "exposure_slow", "the application took")
     assert (found["verdict"], found["first_broken"]) == ("degraded", "service")
+
+
+def test_exposure_has_packet_loss_of_its_link(shop):
+    """The 40 connections in each direction miss this loss in one of 200,000 traces."""
+    ends = [cluster_registry.find(shop.get_context(each)) for each in (shop.near, shop.far)]
+    wan.set_link(*ends, wan.LinkChange(loss=0.1))
+    try:
+        found = trace_exposure(shop, "web")
+    finally:
+        wan.set_link(*ends, wan.LinkChange(loss=0.0))
+    codes = [each["code"] for each in (found["cause"], *found["other_findings"]) if each]
+    assert found["verdict"] != "healthy"
+    assert "packet_loss" in codes, json.dumps(found, indent=1)
+    wait_for(lambda: trace_exposure(shop, "web")["verdict"] == "healthy", "a healthy path after the loss")
 
 
 def test_late_greeting_degrades_tcp_path(shop):

@@ -13,7 +13,7 @@ from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.diagnosis.health.evaluator import evaluate_exposures
 from meshkit.diagnosis.trace.exposed import summary
-from meshkit.diagnosis.trace.exposed.collect.gather import read_paths
+from meshkit.diagnosis.trace.exposed.collect.survey import read_paths
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.summary import BROKEN
 from meshkit.mesh.federation.context import Context

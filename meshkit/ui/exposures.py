@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from meshkit.base.errors import MeshkitError
-from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
+from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context

@@ -20,8 +20,8 @@ from meshkit.clusters.concurrent_calls import MAX_CALLS, call_all
 from meshkit.clusters.session import AnySession
 from meshkit.diagnosis.health import paths, reader
 from meshkit.diagnosis.health.paths import AgentResults
-from meshkit.diagnosis.trace.mesh import catalog
-from meshkit.diagnosis.trace.mesh.evidence import Instance
+from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation import observe
 from meshkit.mesh.federation.config_entries import service_intentions

@@ -14,6 +14,7 @@ from unittest import mock
 import pytest
 import typer
 
+from fakes import evidence
 from fakes.backends import replace_backends
 from meshkit.cli import app, console
 
@@ -59,3 +60,9 @@ def meshkit(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str],
 @pytest.fixture
 def world(monkeypatch):
     return replace_backends(monkeypatch)
+
+
+@pytest.fixture
+def healthy_gateways(monkeypatch):
+    """Let the trace between the mesh probes succeed. The fake clusters have no Envoys that could answer it."""
+    monkeypatch.setattr("meshkit.diagnosis.trace.exposed.collect.gather.Trace", lambda *_: evidence.healthy)

@@ -18,8 +18,8 @@ from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UsageError
 from meshkit.cli import command, completion
 from meshkit.cli.app import app
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Rule
 from meshkit.probes.specs import probes
 from meshkit.report import trace
 

@@ -24,8 +24,8 @@ def require_warning(shop, world, tmp_path):
     """Return a function that expects a warning in all views, and returns it."""
 
     def require(code):
-        is_healthy, codes = read_verdicts(shop, world, tmp_path)
-        assert (is_healthy, code in codes) == (True, True), codes
+        exit_code, codes = read_verdicts(shop, world, tmp_path)
+        assert (exit_code, code in codes) == (0, True), codes
         assert shop.trace() == ("degraded", code)
         problem = next(each for each in list_exposures(shop)["api"]["problems"] if each["code"] == code)
         assert problem["text"] in shop.run("expose list").out
@@ -115,8 +115,8 @@ def test_cluster_without_connections_is_warning_only_while_another_answers(shop,
     assert shop.check(1) == ["pass", "fail"]
 
 
-@pytest.mark.parametrize(("deleted", "is_healthy"), [(["aks"], True), (["aks", "eks"], True), (["eks"], False)])
-def test_deleted_namespace_affects_only_its_exposure(shop, world, tmp_path, deleted, is_healthy):
+@pytest.mark.parametrize(("deleted", "exit_code"), [(["aks"], 0), (["aks", "eks"], 0), (["eks"], 1)])
+def test_deleted_namespace_affects_only_its_exposure(shop, world, tmp_path, deleted, exit_code):
     for cluster in world.clusters.values():
         cluster.put({"kind": "Namespace", "metadata": {"name": "old"}})
     shop.put_service("eks", "old", "legacy")
@@ -124,7 +124,7 @@ def test_deleted_namespace_affects_only_its_exposure(shop, world, tmp_path, dele
     for name in deleted:
         world.clusters[name].delete(Ref("Namespace", "old"))
 
-    assert read_verdicts(shop, world, tmp_path)[0] == is_healthy
+    assert read_verdicts(shop, world, tmp_path)[0] == exit_code
     assert shop.trace() == ("healthy", None)
     listed = list_exposures(shop)
     assert listed["api"]["states"] == {"eks": "ready"}
@@ -149,6 +149,7 @@ def test_calling_namespace_whose_pods_still_end_is_warning(shop, world):
     }
 
 
+@pytest.mark.usefixtures("healthy_gateways")
 def test_trace_names_conflict_of_export(world, meshkit):
     def find_cause():
         return json.loads(meshkit("trace", "aks/shop", "eks/shop/backend", "-o", "json").out)["cause"]

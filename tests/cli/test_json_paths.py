@@ -17,8 +17,8 @@ from compatibility import surface
 from fakes import dns, evidence, installations
 from fakes.federation import FakeFederation
 from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.collect import gather
-from meshkit.diagnosis.trace.mesh.evidence import Rule
 
 Meshkit = Callable[..., Any]
 LIST = Path(surface.__file__).with_name("json_paths.txt")

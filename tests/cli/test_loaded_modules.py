@@ -38,7 +38,8 @@ UNUSED_BY_ALL = {
     "meshkit.services.expose.pod.envoy",
 }
 PROBING = {"dns", "meshkit.probes.mechanisms", "meshkit.probes.transport"}
-UNUSED_BY_HEALTH = {"meshkit.diagnosis.health.doctor"}
+TRACERS = {"meshkit.diagnosis.trace.mesh", "meshkit.diagnosis.trace.plain"}
+UNUSED_BY_HEALTH = {"meshkit.diagnosis.health.doctor", *PROBING, *TRACERS}
 
 
 @pytest.fixture
@@ -63,7 +64,7 @@ def empty_clusters(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[
         ("expose list", "no Service is exposed", UNUSED_BY_HEALTH),
         ("traffic", "no Service is exposed", {"meshkit.diagnosis", *PROBING}),
         ("probe run aks eks", "aks: no results", {"meshkit.diagnosis", "meshkit.probes.control.schedules"}),
-        ("trace deploy/a svc/b --context aks", "aks: not found", {"meshkit.diagnosis.health"}),
+        ("trace deploy/a svc/b --context aks", "aks: not found", {"meshkit.diagnosis.trace.mesh.collect"}),
     ],
 )
 def test_command_loads_only_what_it_uses(command: str, output: str, unused: set[str]) -> None:

@@ -249,6 +249,7 @@ def test_cluster_without_exports_can_be_drained_for_later_ones(on, run):
         assert on.read("eks", SHARED_NAMESPACE, RULES)["drained"] == drained
 
 
+@pytest.mark.usefixtures("healthy_gateways")
 def test_trace_reports_blocked_namespace_and_cluster_without_calls(on, run, meshkit):
     spec = {"podSelector": {}, "policyTypes": ["Egress"], "egress": [{"to": [{"podSelector": {}}]}]}
     on.clusters["aks"].put({"kind": "NetworkPolicy", "metadata": {"name": "local", "namespace": "shop"}, "spec": spec})

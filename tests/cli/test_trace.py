@@ -12,8 +12,9 @@ import pytest
 from fakes import evidence as seen
 from fakes.federation import FakeFederation
 from meshkit.cli import completion
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.collect import gather
-from meshkit.diagnosis.trace.mesh.evidence import Evidence, Rule
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.federation import runner
 
 Meshkit = Callable[..., Any]

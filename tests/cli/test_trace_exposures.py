@@ -8,7 +8,7 @@ import pytest
 
 from cli.test_support_bundle import read_archive
 from cli.test_trace_short_forms import write_kubeconfig
-from fakes import evidence
+from fakes import cases_between, evidence
 from fakes.proxies import FakeProxies
 from meshkit.api.traces import federated, resolution, tracers
 from meshkit.api.traces.paths import SidecarPath
@@ -18,13 +18,14 @@ from meshkit.base.model.nodes import LostNode
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
 from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
+from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Rule
 from meshkit.diagnosis.trace.result import PathService
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
@@ -87,6 +88,20 @@ def test_working_path_is_healthy_in_all_forms(shop):
         assert shop.trace(f"aks/web {destination}") == ("healthy", None)
     assert "HTTP status 200 in eks" in shop.run(f"trace {PATH} -o html").out
     assert shop.check() == ["pass", "pass"]
+
+
+def test_working_exposure_has_each_degradation_of_gateways_and_network(shop):
+    cases = [each for each in cases_between.CASES if each.verdict == "degraded" and each.hop in GATEWAY_HOPS]
+    assert {"packet_loss", "network_slow", "gateway_partly_reachable"} <= {each.code for each in cases}
+    for case in cases:
+        shop.mesh = case.change(evidence.healthy())
+        assert shop.trace(code=None) == ("degraded", case.code)
+
+
+def test_untested_network_limits_healthy_verdict(shop):
+    assert "as far as tested" not in shop.run(f"trace {PATH}").out
+    shop.mesh = replace(evidence.healthy(), measurements={})
+    assert "the network could not be tested for packet loss" in shop.run(f"trace {PATH}").out
 
 
 def test_names_of_consul_services_keep_their_meaning(shop, world, monkeypatch):

@@ -12,7 +12,7 @@ from meshkit import Fleet
 from meshkit.base.model.problems import Problem
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.health import catalog
-from meshkit.diagnosis.trace.exposed.collect.gather import examine_exposures
+from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.mesh.checks.check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from fakes import evidence as seen
 from fakes.evidence import FAR, healthy
-from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, Evidence
+from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 AKS = ChainTarget("backend", "", "aks", passing=1)

@@ -11,8 +11,8 @@ import pytest
 from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, healthy
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import Rule
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.report import trace
 from meshkit.report.html.trace import as_html

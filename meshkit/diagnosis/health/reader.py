@@ -18,7 +18,7 @@ from meshkit.deploy.release_status import Sighting
 from meshkit.diagnosis.health import gateway_limits, paths
 from meshkit.diagnosis.health.observation import Observation, Unreadable
 from meshkit.diagnosis.health.paths import AgentResults
-from meshkit.diagnosis.trace.exposed.collect import gather
+from meshkit.diagnosis.trace.exposed.collect import survey
 from meshkit.mesh.federation import drift, observe, placement
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader
@@ -42,7 +42,7 @@ def read_federation(context: Context, *, deep: bool = False) -> Observation:
     state, refusals, exposed, workloads = call_together(
         partial(_read_state, context),
         partial(gateway_limits.read_all, context),
-        partial(gather.examine_exposures, context, deep=deep),
+        partial(survey.examine_exposures, context, deep=deep),
         partial(_read_all_workloads, context),
     )
     datacenters = tuple(gateway_limits.add(dc, refusals[dc.name]) for dc in state.datacenters)

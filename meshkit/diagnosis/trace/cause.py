@@ -5,14 +5,18 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from dataclasses import dataclass, replace
+from enum import IntEnum, auto
+from typing import Any, Generic, TypedDict, TypeVar, Unpack
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.base.process import hints
+from meshkit.diagnosis.trace.families import FAMILIES, find_family
 from meshkit.diagnosis.trace.hops import DESCRIPTIONS
 
 E = TypeVar("E")
+H = TypeVar("H")
 SEVERITIES: dict[Severity, str] = {
     "error": "error (breaks the path)",
     "suspected": "suspected (may break the path; explains a failure only if no cause with severity error was found)",
@@ -44,6 +48,55 @@ PAGE_NAMES = {
 """Values that replace the placeholders in the output of ``meshkit explain``, which runs without a trace."""
 
 
+class Rank(IntEnum):
+    """Which of several findings with the same severity explains a path. Within a rank, the earlier hop does."""
+
+    ROOT = auto()
+    """A fault that leads to many others, such as a lost node."""
+    DIRECT = auto()
+    VAGUE = auto()
+    """An effect that other faults also have, such as a delay."""
+    PAST = auto()
+    SYMPTOM = auto()
+    """A failure that most broken paths have. A trace reports it only if nothing of any severity explains the path."""
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A cause that was detected on a path. Commands in ``fix`` can be pasted."""
+
+    code: str
+    hop: Hop
+    datacenter: str
+    fact: str
+    text: str
+    fix: str
+    severity: Severity
+    subject: str = ""
+    """The server that the fix tells the user to examine. Only paths without a federation name it."""
+
+
+@dataclass(frozen=True)
+class Conclusion:
+    """More evidence for a finding. ``fix`` replaces the general fix, and is empty if the evidence doesn't decide.
+
+    ``reason`` is another finding that leads to this one, and whose fix applies.
+    """
+
+    text: str
+    fix: str = ""
+    reason: Finding | None = None
+
+    def add_to(self, finding: Finding) -> Finding:
+        """Return the finding with this evidence and this fix."""
+        text = f"{finding.text}; {self.text}" if self.text else finding.text
+        return replace(finding, text=text, fix=hints.complete(self.fix) if self.fix else finding.fix)
+
+
+Relation = Callable[[E, Finding, Finding], bool]
+"""A function of the evidence, a cause's own finding, and another finding on the same path."""
+
+
 @dataclass(frozen=True)
 class Cause(Generic[E]):
     """A problem that can break a path. ``symptom`` is its effect, and ``evidence`` is how a trace detects it.
@@ -59,6 +112,20 @@ class Cause(Generic[E]):
     fix: str
     detect: Callable[[E], Iterable[Problem]]
     severity: Severity = "error"
+    rank: Rank = Rank.DIRECT
+    explained_by: Relation[E] | None = None
+    """Whether the other finding explains this one, which the trace then leaves out."""
+    leads_to: Relation[E] | None = None
+    """Whether this finding is the reason for the selected one, and replaces it as the trace's cause."""
+
+
+class Options(TypedDict, Generic[E], total=False):
+    """The optional fields of a cause."""
+
+    severity: Severity
+    rank: Rank
+    explained_by: Relation[E]
+    leads_to: Relation[E]
 
 
 class Causes(list[Cause[E]]):
@@ -80,7 +147,7 @@ class Causes(list[Cause[E]]):
         symptom: str,
         evidence: str,
         fix: str,
-        severity: Severity = "error",
+        **options: Unpack[Options[E]],
     ) -> Callable[[Callable[[E], Problems]], Callable[[E], Problems]]:
         """Return a decorator that adds a cause with the decorated function as its detection."""
 
@@ -93,25 +160,31 @@ class Causes(list[Cause[E]]):
                 evidence=evidence,
                 fix=fix,
                 detect=detect,
-                severity=severity,
+                **options,
             )
             self.append(cause)
             return detect
 
         return decorate
 
+    def include(
+        self, common: Cause[H], **changes: Any
+    ) -> Callable[[Callable[[E], Iterable[H]]], Callable[[E], Iterable[H]]]:
+        """Return a decorator that adds a cause of a hop that several kinds of paths have.
 
-@dataclass(frozen=True)
-class Finding:
-    """A cause that was detected on a path. Commands in ``fix`` can be pasted."""
+        The decorated function yields what the path's evidence shows about that hop. ``changes`` replace fields of the
+        cause, such as the code that this kind of path has always reported.
+        """
 
-    code: str
-    hop: Hop
-    datacenter: str
-    fact: str
-    text: str
-    fix: str
-    severity: Severity
+        def decorate(observe: Callable[[E], Iterable[H]]) -> Callable[[E], Iterable[H]]:
+            def detect(evidence: E) -> Problems:
+                for observation in observe(evidence):
+                    yield from common.detect(observation)
+
+            self.append(Cause(**vars(common) | changes | {"detect": detect}))
+            return observe
+
+        return decorate
 
 
 def fill_placeholders(fix: str, names: Mapping[str, str]) -> str:
@@ -122,14 +195,15 @@ def fill_placeholders(fix: str, names: Mapping[str, str]) -> str:
 
 def render_page(cause: Cause[Any], hops: Mapping[Hop, str] = DESCRIPTIONS) -> str:
     """Return the text that ``meshkit explain`` prints about a cause."""
-    return "\n".join(
-        (
-            f"{cause.code}: {cause.fact}",
-            "",
-            f"  hop:      {cause.hop}: {hops[cause.hop]}",
-            f"  severity: {SEVERITIES[cause.severity]}",
-            f"  symptom:  {cause.symptom}",
-            f"  evidence: {cause.evidence}",
-            f"  fix:      {fill_placeholders(cause.fix, PAGE_NAMES)}",
-        )
-    )
+    lines = [
+        f"{cause.code}: {cause.fact}",
+        "",
+        f"  hop:      {cause.hop}: {hops[cause.hop]}",
+        f"  severity: {SEVERITIES[cause.severity]}",
+        f"  symptom:  {cause.symptom}",
+        f"  evidence: {cause.evidence}",
+        f"  fix:      {fill_placeholders(cause.fix, PAGE_NAMES)}",
+    ]
+    if family := find_family(cause.code):
+        lines.append(f"  family:   {family}: {', '.join(FAMILIES[family])}")
+    return "\n".join(lines)

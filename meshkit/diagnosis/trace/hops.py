@@ -18,6 +18,8 @@ DESCRIPTIONS: dict[Hop, str] = {
 }
 CONTROL_PLANE: Hop = "control plane"
 PATH: tuple[Hop, ...] = tuple(hop for hop in DESCRIPTIONS if hop != CONTROL_PLANE)
+GATEWAY_HOPS: tuple[Hop, ...] = ("source gateway", "network", "destination gateway")
+"""The hops between two datacenters, which all paths through a federation share."""
 
 PLAIN_HOPS: dict[Hop, str] = {
     "source pod": "the pod that connects, with its sidecar and its proxy settings",

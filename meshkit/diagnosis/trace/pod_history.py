@@ -51,7 +51,7 @@ class Restart:
         return f"{text}; it has restarted {self.count} times" if self.count > 1 else text
 
 
-def list_restarts(pod: Manifest, now: datetime, within: timedelta = RECENT) -> list[Restart]:
+def list_restarts(pod: Manifest, now: datetime) -> list[Restart]:
     """Return the recent exits of a pod's containers and sidecars, the latest first. Init containers don't count."""
     containers = {each["name"]: each for each in get_containers(pod)}
     found = []
@@ -76,7 +76,7 @@ def list_restarts(pod: Manifest, now: datetime, within: timedelta = RECENT) -> l
             is_previous=not current,
         )
         found.append(restart)
-    return sorted((each for each in found if each.age <= within), key=lambda each: each.age)
+    return sorted((each for each in found if each.age <= RECENT), key=lambda each: each.age)
 
 
 def format_age(age: timedelta) -> str:

@@ -12,6 +12,8 @@ import pytest
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Cause, Causes, render_page
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
+from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
+from meshkit.diagnosis.trace.families import FAMILIES
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
@@ -45,7 +47,7 @@ def test_causes_keep_their_order_and_may_name_another_hop() -> None:
 
 
 @pytest.mark.parametrize(
-    ("tracer", "listed"), [("mesh", MESH_CAUSES), ("exposed", EXPOSURE_CAUSES), ("plain", PLAIN_CAUSES)]
+    ("tracer", "listed"), [("mesh", MESH_CAUSES), ("exposed", EXPOSED_PATH.causes), ("plain", PLAIN_CAUSES)]
 )
 def test_tracer_lists_each_defined_cause_once(tracer: str, listed: tuple[Cause[Any], ...]) -> None:
     package = importlib.import_module(f"meshkit.diagnosis.trace.{tracer}.causes")
@@ -54,3 +56,12 @@ def test_tracer_lists_each_defined_cause_once(tracer: str, listed: tuple[Cause[A
     defined = [cause.code for value in values if isinstance(value, Causes) for cause in value]
 
     assert sorted(defined) == sorted(cause.code for cause in listed)
+
+
+def test_families_join_existing_codes_of_several_paths():
+    paths = [{cause.code for cause in causes} for causes in (MESH_CAUSES, EXPOSURE_CAUSES, PLAIN_CAUSES)]
+    members = [code for codes in FAMILIES.values() for code in codes]
+
+    assert len(members) == len(set(members))
+    assert set(members) <= set().union(*paths)
+    assert [name for name, codes in FAMILIES.items() if any(path.issuperset(codes) for path in paths)] == []

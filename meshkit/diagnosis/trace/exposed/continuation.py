@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.exposed.causes.access import CAUSES, CONTINUES
@@ -36,8 +35,7 @@ class Handover:
 
     def is_misled(self, finding: Finding) -> bool:
         """Return whether a finding about the application points to the proxies or their Service."""
-        local = f"{kubectl(self.service.context, self.service.namespace).removeprefix('kubectl')} "
-        return finding.hop == "application" and (local in finding.fix or PROXY in finding.fix + finding.text)
+        return finding.hop == "application" and bool(finding.subject)
 
     def redirect(self, finding: Finding) -> Finding:
         """Return a finding whose fix leads to the real application."""

@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop
+from meshkit.base.model.problems import BREAKING, Hop
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.evidence import describe_errors
-from meshkit.diagnosis.trace.exposed.causes.degradation import OOM_KILL, list_path_restarts
-from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
-from meshkit.diagnosis.trace.exposed.findings import BETWEEN, find_causes
-from meshkit.diagnosis.trace.hops import PATH, order
+from meshkit.diagnosis.trace.exposed.causes.degradation import list_path_restarts
+from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NETWORK, ExposedEvidence
+from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH, find_causes
+from meshkit.diagnosis.trace.hops import GATEWAY_HOPS, PATH, order
+from meshkit.diagnosis.trace.path_kind import count_only
 from meshkit.diagnosis.trace.path_restarts import describe_restarts
 from meshkit.diagnosis.trace.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 from meshkit.services.expose.pod.names import UNREACHABLE
@@ -39,16 +40,16 @@ def diagnose_ports(ports: Sequence[ExposedEvidence]) -> Diagnosis:
 
 def diagnose(evidence: ExposedEvidence) -> Diagnosis:
     """Evaluate all causes. A path is only degraded while another datacenter answers for the destination."""
-    findings = sorted(find_causes(evidence), key=_rank)
+    findings = find_causes(evidence)
     # The proxy asks for a JWT before it connects to the application.
     is_hidden = evidence.needs_jwt and not evidence.is_elsewhere and CONNECTED not in evidence.connections.values()
     works = evidence.succeeded and not (is_hidden and any(each.hop == "service" for each in findings))
-    if works:
-        findings = [each if each.severity == "note" else replace(each, severity="warning") for each in findings]
-    harmful = ("warning",) if works else ("error", "suspected")
-    cause = next((each for each in findings if each.severity in harmful), None)
+    harmful = {*BREAKING, "warning"} if works else BREAKING
+    cause, others = EXPOSED_PATH.select(evidence, findings, count_only(harmful))
     verdict: Verdict
     if works:
+        cause = _soften(cause) if cause else None
+        others = [_soften(each) for each in others]
         verdict = "degraded" if cause else "healthy"
     elif cause:
         verdict = "broken"
@@ -61,18 +62,24 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
         hops=tuple(_get_hops(evidence, cause, works=works)),
         first_broken=cause.hop if cause else None,
         cause=cause,
-        other_findings=tuple(each for each in findings if each is not cause),
+        other_findings=tuple(others),
         observations=tuple(_list_observations(evidence)),
         unavailable=describe_errors(errors),
         took_s=0.0,
         tag=f"request to {evidence.path.address}" if evidence.answer else "",
         tested=_get_tested(evidence),
+        limit=_describe_limit(evidence) if verdict == "healthy" else "",
     )
 
 
-def _rank(finding: Finding) -> tuple[int, bool, int]:
-    """Return a sort key. A present problem outranks a past one."""
-    return MOST_SEVERE_FIRST.index(finding.severity), finding.code == OOM_KILL, order(finding.hop)
+def _describe_limit(evidence: ExposedEvidence) -> str:
+    if _get_tested(evidence) == "application" and any(each.name.startswith(NETWORK) for each in evidence.unavailable):
+        return "the application answers, but the network could not be tested for packet loss"
+    return ""
+
+
+def _soften(finding: Finding) -> Finding:
+    return finding if finding.severity == "note" else replace(finding, severity="warning")
 
 
 def _get_tested(evidence: ExposedEvidence) -> Tested:
@@ -86,16 +93,16 @@ def _get_tested(evidence: ExposedEvidence) -> Tested:
 
 
 def _get_hops(evidence: ExposedEvidence, cause: Finding | None, *, works: bool) -> Iterator[HopResult]:
+    results = []
     for hop in PATH:
-        if hop in BETWEEN and not evidence.path.crosses:
-            continue
-        result = _measure(evidence, hop)
-        if cause and hop == cause.hop:
-            yield HopResult(hop=hop, verdict="degraded" if works else "broken", took_s=None, detail=cause.text)
-        elif cause and order(hop) > order(cause.hop) and not (works and result.verdict == "passes"):
-            yield HopResult(hop=hop, verdict="not reached", took_s=None, detail="")
-        else:
-            yield result
+        if evidence.path.crosses or hop not in GATEWAY_HOPS:
+            result = _measure(evidence, hop)
+            # After a failover, the request works without passing the later hops.
+            is_skipped = cause and order(hop) > order(cause.hop) and not (works and result.verdict == "passes")
+            results.append(HopResult(hop, "not reached", took_s=None, detail="") if is_skipped else result)
+    state: HopVerdict = "degraded" if works else "broken"
+    first = HopResult(cause.hop, state, took_s=None, detail=cause.text) if cause else None
+    return EXPOSED_PATH.mark_hops(results, first)
 
 
 def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:

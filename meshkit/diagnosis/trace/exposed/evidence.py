@@ -14,8 +14,8 @@ from meshkit.base.model.nodes import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.evidence import SERVER_ERROR, DataSource, Pod
-from meshkit.diagnosis.trace.mesh.evidence import Instance
 from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.services.expose import avoided_pods
@@ -29,7 +29,8 @@ TIMED_OUT = "timed out"
 ROUND_TRIPS = 4
 """The round trips of a request on a new connection: one for TCP, two for TLS 1.2 and one for HTTP."""
 REQUEST = "request"
-"""The name of the test request among the data sources."""
+NETWORK = "gateways and network"
+"""The names of the test request and of the trace between the mesh probes among the data sources."""
 
 
 Obstacle = Literal["", "export", "operator", "namespace"]

@@ -3,32 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.process import hints
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.diagnosis.trace.result import Diagnosis
 
 TIMEOUT_S = 10.0
 MAX_ISSUES = 20
 F = TypeVar("F", bound=Finding)
-
-
-@dataclass(frozen=True)
-class Conclusion:
-    """More evidence for a finding. ``fix`` replaces the general fix, and is empty if the evidence doesn't decide.
-
-    ``reason`` is another finding that leads to this one, and whose fix applies.
-    """
-
-    text: str
-    fix: str = ""
-    reason: Finding | None = None
 
 
 Step = Callable[[], Conclusion | None]
@@ -77,11 +64,12 @@ def _conclude(finding: Finding, list_steps: ListSteps) -> tuple[Finding, Meshkit
             conclusion = step()
         except MeshkitError as error:
             return finding, error
-        if conclusion and conclusion.text:
-            finding = replace(finding, text=f"{finding.text}; {conclusion.text}")
-        if conclusion and conclusion.reason:
+        if conclusion is None:
+            continue
+        finding = conclusion.add_to(finding)
+        if conclusion.reason:
             reason, failure = _conclude(conclusion.reason, list_steps)
             return replace(finding, fix=reason.fix), failure
-        if conclusion and conclusion.fix:
-            return replace(finding, fix=hints.complete(conclusion.fix)), None
+        if conclusion.fix:
+            break
     return finding, None

@@ -9,7 +9,7 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_containers, get_name
 from meshkit.base.redaction.messages import redact, shorten
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
+from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.log_lines import HIDDEN, PROBLEM
 from meshkit.diagnosis.trace.pod_history import Restart
 

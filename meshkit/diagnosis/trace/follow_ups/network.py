@@ -9,8 +9,9 @@ from typing import get_args
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_labels, get_value, kubectl
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.follow_ups import logs, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.diagnosis.trace.plain.allowing import create_allowing
 from meshkit.diagnosis.trace.plain.causes.policies import detect_denial
 from meshkit.diagnosis.trace.plain.path import PolicyCheck
@@ -68,7 +69,7 @@ def create_plugin_fix(kube: Kube) -> str:
 
 def explain_dns(kube: Kube) -> Conclusion | None:
     """Return why the cluster's DNS servers don't answer."""
-    servers = pods.list_pods(kube, SYSTEM, DNS_SELECTOR)
+    servers = list_pods(kube, SYSTEM, DNS_SELECTOR)
     if servers:
         return pods.explain_unready(kube, servers) or logs.quote_problem(kube, servers)
     for name in ("coredns", "kube-dns"):
@@ -80,7 +81,7 @@ def explain_dns(kube: Kube) -> Conclusion | None:
 def explain_kube_proxy(kube: Kube) -> Conclusion | None:
     """Return why the addresses of Services don't work."""
     for selector in KUBE_PROXY_SELECTORS:
-        if found := pods.list_pods(kube, SYSTEM, selector):
+        if found := list_pods(kube, SYSTEM, selector):
             return pods.explain_unready(kube, found) or logs.quote_problem(kube, found)
     fix = "restart the program that implements Services on the nodes"
     return Conclusion(f"{SYSTEM} has no pod of kube-proxy or Cilium", fix)

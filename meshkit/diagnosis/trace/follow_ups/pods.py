@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from datetime import timedelta
 from time import monotonic
@@ -11,14 +10,16 @@ from meshkit.base.kubernetes import get_condition, get_containers, get_name, get
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, get_container_statuses, read_events
+from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.cpu_periods import READ_COUNTERS, parse_periods
+from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.follow_ups import logs
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.diagnosis.trace.path_restarts import create_memory_fix
 from meshkit.diagnosis.trace.pod_history import Restart, list_restarts
 
 JUST_NOW = timedelta(minutes=1)
 """The age up to which an exit explains a failure, although the container runs again."""
-READ_CPU = ("sh", "-c", "cat /sys/fs/cgroup/cpu.stat /sys/fs/cgroup/cpu/cpu.stat 2> /dev/null; true")
+READ_CPU = ("sh", "-c", f"{READ_COUNTERS} 2> /dev/null; true")
 READ_S = 4.0
 THROTTLED_SHARE = 0.25
 """The threshold of the alert CPUThrottlingHigh in kubernetes-mixin."""
@@ -27,14 +28,6 @@ THROTTLED_SHARE = 0.25
 def create_command(kube: Kube, pod: Manifest, verb: str) -> str:
     """Return a kubectl command for a pod, such as ``describe``."""
     return f"{kubectl(kube.context, pod['metadata']['namespace'])} {verb} pod {get_name(pod)}"
-
-
-def list_pods(kube: Kube, namespace: str, selector: str) -> list[Manifest]:
-    """Return the matching pods that are not being deleted. Ended pods, such as evicted ones, count only if all are."""
-    found = [
-        pod for pod in kube.list("Pod", namespace, selector=selector) if "deletionTimestamp" not in pod["metadata"]
-    ]
-    return [pod for pod in found if get_value(pod, "status.phase") not in ("Failed", "Succeeded")] or found
 
 
 def create_replacement_fix(kube: Kube, pod: Manifest) -> str:
@@ -119,5 +112,5 @@ def explain_throttling(kube: Kube, pods: Sequence[Manifest]) -> Conclusion | Non
 def _read_throttled_share(kube: Kube, pod: Manifest, container: str) -> float | None:
     with kube.exec(get_name(pod), pod["metadata"]["namespace"], container, READ_CPU) as execution:
         text = b"\n".join(execution.lines(monotonic() + READ_S, lambda: False))
-    counters = {name: int(value) for name, value in re.findall(rb"nr_(periods|throttled) (\d{1,20})", text)}
-    return counters.get(b"throttled", 0) / counters[b"periods"] if counters.get(b"periods") else None
+    periods = parse_periods(text)
+    return periods.throttled / periods.total if periods and periods.total else None

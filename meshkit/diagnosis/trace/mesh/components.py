@@ -7,9 +7,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from meshkit.base.model.problems import Hop
+from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
 from meshkit.diagnosis.trace.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys
-from meshkit.diagnosis.trace.mesh.evidence import Evidence, Instance, Measurement, PathEnd, Upstream
+from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement, PathEnd
 from meshkit.mesh.consul.envoy_proxy import Proxy
 from meshkit.probes.reasons import PROBER_FAULTS
 

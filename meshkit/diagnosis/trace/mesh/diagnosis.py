@@ -6,40 +6,29 @@ cause explains the failure.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
-from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop
+from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Severity
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.evidence import describe_errors
-from meshkit.diagnosis.trace.hops import PATH, order
+from meshkit.diagnosis.trace.hops import GATEWAY_HOPS, PATH, order
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, responder
-from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES, config_entries, delays, history, nodes, replies
+from meshkit.diagnosis.trace.mesh.causes import history
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.diagnosis.trace.path_restarts import describe_restarts
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
-
-NEXT: dict[Hop, Hop] = dict(zip(PATH, (*PATH[1:], PATH[-1]), strict=True))
-SYMPTOMS = frozenset(cause.code for cause in replies.SYMPTOMS)
-MINOR = frozenset(cause.code for cause in (*delays.CAUSES, *history.CAUSES))
-"""Causes that never explain a failure, and that any other problem outranks."""
+from meshkit.diagnosis.trace.result import Diagnosis, HopResult, Tested, Verdict
 
 
 def diagnose(evidence: Evidence) -> Diagnosis:
     """Evaluate all causes and return the diagnosis."""
-    findings = [finding for cause in MESH_CAUSES for finding in evaluate(evidence, cause)]
-    symptoms = [finding for finding in findings if finding.code in SYMPTOMS]
-    findings = [finding for finding in findings if finding.code not in SYMPTOMS]
-    findings = [finding for finding in findings if not nodes.is_consequence(evidence, finding)]
-    major = [finding for finding in findings if finding.code not in MINOR]
-    minor = [finding for finding in findings if finding.code in MINOR and evidence.succeeded]
-    cause = _find_root_cause(evidence, major) or next(iter(symptoms + minor), None)
+    cause, others = MESH_PATH.select(evidence, MESH_PATH.find(evidence), partial(_weigh, evidence))
     verdict = _get_verdict(evidence, cause)
     first = _find_first_broken(evidence, verdict, cause)
-    others = [finding for finding in findings if finding is not cause]
     if evidence.succeeded:
         others = [replace(each, severity="warning") if each.severity == "error" else each for each in others]
     return Diagnosis(
@@ -79,34 +68,13 @@ def _get_tested(evidence: Evidence) -> Tested:
     return "application"
 
 
-def _find_root_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
-    """Return the selected cause, or the lost node or the differing config entry that leads to that cause."""
-    cause = _select_cause(evidence, findings)
-    for lost in (each for each in findings if each.code == nodes.NODE_LOST):
-        is_suspected = lost.severity == "suspected" and cause is not None and cause.severity != "error"
-        if lost.severity == "error" or is_suspected or evidence.succeeded:
-            return lost
-    if cause is None or not config_entries.explains(evidence, cause):
-        return cause
-    return next(
-        (each for each in findings if (each.code, each.severity) == (config_entries.DIFFERS, "suspected")), cause
-    )
-
-
-def _select_cause(evidence: Evidence, findings: Sequence[Finding]) -> Finding | None:
-    """Return the first error on the path, the first suspected cause or the first warning that can explain a failure.
-
-    If the request succeeded, return the first error or warning.
-    """
-    if not evidence.succeeded:
-        for severity in ("error", "suspected"):
-            chosen = [finding for finding in findings if finding.severity == severity]
-            if chosen:
-                return min(chosen, key=lambda finding: order(finding.hop))
-    harmful = [finding for finding in findings if finding.severity in ("error", "warning")]
-    if not evidence.succeeded and evidence.request is not None:
-        harmful = [finding for finding in harmful if _can_explain(evidence, finding)]
-    return min(harmful, key=lambda finding: order(finding.hop)) if harmful else None
+def _weigh(evidence: Evidence, finding: Finding) -> Severity | None:
+    """Return how much a finding counts. A request that succeeds refutes suspicions, and errors then only degrade."""
+    if evidence.succeeded:
+        return "warning" if finding.severity in ("error", "warning") else None
+    if finding.severity == "warning" and (evidence.request is None or _can_explain(evidence, finding)):
+        return "warning"
+    return finding.severity if finding.severity in BREAKING else None
 
 
 def _can_explain(evidence: Evidence, finding: Finding) -> bool:
@@ -136,27 +104,33 @@ def _find_first_broken(evidence: Evidence, verdict: Verdict, cause: Finding | No
         return None  # an Envoy's own response doesn't show which Envoy it was
     reached = request_progress.find_last_hop(evidence)
     is_unread = reached == "lookup" and evidence.source.sidecar is None
-    return None if is_unread else NEXT[reached]
+    later = (hop for hop in _list_hops(evidence) if order(hop) > order(reached))
+    return None if is_unread else next(later, reached)
+
+
+def _list_hops(evidence: Evidence) -> list[Hop]:
+    return [hop for hop in PATH if evidence.route.crosses or hop not in GATEWAY_HOPS]
 
 
 def _get_hops(evidence: Evidence, verdict: Verdict, first: Hop | None, cause: Finding | None) -> Iterator[HopResult]:
-    for hop in PATH:
-        if not evidence.route.crosses and hop in ("source gateway", "network", "destination gateway"):
-            continue
-        took_s = _get_time(evidence, hop)
-        detail = _describe(evidence, hop)
-        state: HopVerdict = "passes"
-        if first is not None and hop == first:
-            state, took_s = ("degraded", took_s) if verdict == "degraded" else ("broken", None)
-            detail = cause.text if cause else f"the request stopped here; {detail}"
-        elif not evidence.succeeded and (first is None or order(hop) > order(first)):
-            state = "unknown" if first is None else "not reached"
-            took_s = None
-        elif order(hop) > order("source sidecar") and request_progress.find_used_target(evidence):
-            state = "not reached"
-            took_s = None
-            detail = "a failover target received the request" if hop == "service" else detail
-        yield HopResult(hop, state, took_s, detail)
+    results = [_measure(evidence, hop) for hop in _list_hops(evidence)]
+    if not evidence.succeeded and first is None:
+        results = [replace(each, verdict="unknown", took_s=None) for each in results]
+    marked = None
+    if first:
+        detail = cause.text if cause else f"the request stopped here; {_describe(evidence, first)}"
+        is_degraded = verdict == "degraded"
+        took_s = _get_time(evidence, first) if is_degraded else None
+        marked = HopResult(first, "degraded" if is_degraded else "broken", took_s, detail)
+    return MESH_PATH.mark_hops(results, marked)
+
+
+def _measure(evidence: Evidence, hop: Hop) -> HopResult:
+    detail = _describe(evidence, hop)
+    if order(hop) > order("source sidecar") and request_progress.find_used_target(evidence):
+        detail = "a failover target received the request" if hop == "service" else detail
+        return HopResult(hop, "not reached", took_s=None, detail=detail)
+    return HopResult(hop, "passes", _get_time(evidence, hop), detail)
 
 
 def _get_time(evidence: Evidence, hop: Hop) -> float | None:

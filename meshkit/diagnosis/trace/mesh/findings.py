@@ -1,4 +1,4 @@
-"""Evaluate a cause on a path between two sidecars, and complete the commands in its fix."""
+"""Define the path between two sidecars, and the commands in the fixes of its causes."""
 
 from __future__ import annotations
 
@@ -6,14 +6,11 @@ import shlex
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem
-from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, SERVER_LOGS, Cause, Finding, fill_placeholders
+from meshkit.diagnosis.trace.cause import AT_DESTINATION, SERVER_LOGS
+from meshkit.diagnosis.trace.hops import PATH
+from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
-
-
-def evaluate(evidence: Evidence, cause: Cause[Evidence]) -> tuple[Finding, ...]:
-    """Return a finding for each place where the evidence shows the cause."""
-    return tuple(_create_finding(evidence, cause, detection) for detection in cause.detect(evidence))
+from meshkit.diagnosis.trace.path_kind import Location, PathKind
 
 
 def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:
@@ -21,27 +18,12 @@ def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:
     return datacenter == evidence.route.source.datacenter and hop not in AT_DESTINATION
 
 
-def _create_finding(evidence: Evidence, cause: Cause[Evidence], detection: Problem) -> Finding:
-    datacenter = detection.datacenter or evidence.route.destination.datacenter
-    hop = detection.hop or cause.hop
-    severity = detection.severity or cause.severity
-    fix = fill_placeholders(detection.fix or cause.fix, _get_names(evidence, datacenter, hop) | dict(detection.names))
-    return Finding(
-        code=cause.code,
-        hop=hop,
-        datacenter=datacenter,
-        fact=cause.fact,
-        text=detection.text,
-        fix=hints.complete(fix),
-        severity=severity,
-    )
-
-
-def _get_names(evidence: Evidence, datacenter: str, hop: Hop) -> dict[str, str]:
+def _locate(evidence: Evidence, hop: Hop, problem: Problem) -> Location:
     route = evidence.route
+    datacenter = problem.datacenter or route.destination.datacenter
     is_source = is_at_source(evidence, datacenter, hop)
     side, service = (evidence.source, route.source) if is_source else (evidence.destination, route.destination)
-    return {
+    names = {
         "consul": f"meshkit consul --datacenter {side.datacenter} --",
         "kubectl": kubectl(side.context, side.namespace),
         "kubectl_all": kubectl(side.context),
@@ -51,7 +33,8 @@ def _get_names(evidence: Evidence, datacenter: str, hop: Hop) -> dict[str, str]:
         "source_dc": route.source.datacenter,
         "destination_dc": route.destination.datacenter,
         "datacenter": datacenter,
-    } | _get_pod_commands(side, hop, service.service)
+    }
+    return Location(datacenter, names | _get_pod_commands(side, hop, service.service))
 
 
 def _get_pod_commands(side: PathEnd, hop: Hop, service: str) -> dict[str, str]:
@@ -71,3 +54,6 @@ def _get_pod_commands(side: PathEnd, hop: Hop, service: str) -> dict[str, str]:
         "describe_pod": f"{command} describe {pods}",
         "pod_logs": f"{command} logs {pod} --all-containers --tail 50",
     }
+
+
+MESH_PATH = PathKind(PATH, MESH_CAUSES, _locate)

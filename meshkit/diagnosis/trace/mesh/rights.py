@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.mesh import components
-from meshkit.diagnosis.trace.mesh.evidence import Evidence, Instance, PathEnd
+from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.token_check import DNS, Need, Right
 
 GATEWAY = "mesh-gateway"

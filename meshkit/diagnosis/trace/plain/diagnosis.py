@@ -6,12 +6,14 @@ from collections.abc import Iterator
 from dataclasses import replace
 from http import HTTPStatus
 
+from meshkit.base.model.problems import BREAKING
 from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.path_kind import count_only
 from meshkit.diagnosis.trace.plain.candidates import list_candidates
 from meshkit.diagnosis.trace.plain.causes import tls
 from meshkit.diagnosis.trace.plain.causes.differences import list_differences
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.findings import ORDER, find_causes
+from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH, find_causes
 from meshkit.diagnosis.trace.plain.hop_results import mark_hops
 from meshkit.diagnosis.trace.plain.measurements import summarize
 from meshkit.diagnosis.trace.result import Diagnosis, Verdict
@@ -22,8 +24,8 @@ CERTIFICATE_CODES = frozenset(cause.code for cause in tls.CERTIFICATES)
 def diagnose(e: PlainEvidence) -> Diagnosis:
     """Evaluate all causes. A warning never explains a failed request, and some failures among successes degrade."""
     findings = find_causes(e)
-    explaining = ("error", "suspected") if e.failures or not e.works else ("error", "suspected", "warning")
-    cause = next((each for each in findings if each.severity in explaining), None)
+    explaining = BREAKING if e.failures or not e.works else {*BREAKING, "warning"}
+    cause, others = PLAIN_PATH.select(e, findings, count_only(explaining))
     candidates = [] if cause else list(list_candidates(e))
     verdict = _get_verdict(e, cause)
     has_failed = e.failures or e.failed_lookup or e.proxied
@@ -32,7 +34,6 @@ def diagnose(e: PlainEvidence) -> Diagnosis:
         first = cause.hop
     elif candidates and has_failed:
         first, _ = candidates[0]
-    others = tuple(each for each in findings if each is not cause and each.severity != "suspected")
     unavailable = dict(e.unavailable)
     if e.idle_obstacle and all(each.code != "idle_connections_dropped" for each in findings):
         unavailable["idle connections"] = e.idle_obstacle
@@ -42,13 +43,13 @@ def diagnose(e: PlainEvidence) -> Diagnosis:
         hops=tuple(mark_hops(e, verdict, first, cause)),
         first_broken=first,
         cause=replace(cause, severity="warning") if cause and verdict == "degraded" else cause,
-        other_findings=others,
+        other_findings=tuple(each for each in others if each.severity != "suspected"),
         observations=tuple(_list_observations(e)),
         unavailable=tuple(unavailable.items()),
         took_s=0.0,
         tag="meshkit-trace" if e.attempts else "",
         via=e.via,
-        candidates=(*e.facts.get("", ()), *(text for _, text in candidates)),
+        candidates=(*(each.text for each in e.conclusions.get("", ())), *(text for _, text in candidates)),
         tested=e.tested,
         differences=tuple(each.text for each in list_differences(e)) if first else (),
         log_lines=tuple(e.log_lines),
@@ -67,7 +68,7 @@ def _get_verdict(e: PlainEvidence, cause: Finding | None) -> Verdict:
         return "broken" if cause and not e.is_inconclusive else "unknown"
     if e.failures or (cause and cause.severity != "error"):
         return "degraded"
-    if cause and e.tested == "proxy" and ORDER.index(cause.hop) > ORDER.index("load balancer"):
+    if cause and e.tested == "proxy" and PLAIN_PATH.is_after(cause.hop, "load balancer"):
         # Only objects show this cause. The cluster may not enforce policies, and the proxy may have other routes.
         return "degraded" if cause.hop == "ingress policy" or e.attempts[0].is_success else "broken"
     return "broken" if cause else "healthy"

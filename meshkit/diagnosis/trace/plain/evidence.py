@@ -102,6 +102,11 @@ class PlainEvidence(PathRecord):
         return rejecting - {HTTPStatus.TOO_MANY_REQUESTS} if statuses - rejecting else set()
 
     @property
+    def lost_handshakes(self) -> int:
+        """The number of requests whose TCP handshake needed a retransmission."""
+        return sum(bool(each.syn_retransmits) for each in self.attempts)
+
+    @property
     def slow(self) -> list[Attempt]:
         """Return the requests that succeeded after a long wait."""
         return [each for each in self.all_attempts if each.ok and each.wait_s > SLOW_RESPONSE_S]

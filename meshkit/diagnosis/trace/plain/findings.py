@@ -1,4 +1,4 @@
-"""Evaluate the causes of a path without a federation, and complete the commands in their fixes."""
+"""Define the path without a federation, and the commands in the fixes of its causes."""
 
 from __future__ import annotations
 
@@ -6,41 +6,18 @@ import shlex
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, kubectl
-from meshkit.base.model.problems import MOST_SEVERE_FIRST, Problem
-from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import Cause, Finding, fill_placeholders
+from meshkit.base.model.problems import Hop, Problem
+from meshkit.diagnosis.trace.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.hops import PLAIN_HOPS
+from meshkit.diagnosis.trace.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
-from meshkit.diagnosis.trace.plain.causes.differences import LAST_RESORT
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
 
-ORDER = list(PLAIN_HOPS)
-LATE = (LAST_RESORT, "container_restarted", "keepalive_mismatch", "proxy_logged_errors")
-"""Causes that follow all others of their severity, because they are vague or describe the past."""
 
-
-def find_causes(e: PlainEvidence) -> list[Finding]:
-    """Return the findings that can explain the requests' results, sorted by severity and hop."""
-    found = [_create_finding(e, cause, each) for cause in PLAIN_CAUSES for each in cause.detect(e)]
-    if not e.works and e.is_remote and (e.proxied or e.lacks_sidecar):
-        # The application's requests take another path than these direct requests.
-        found = [each for each in found if each.hop not in ("dns", "egress policy", "network")]
-    is_headless = e.backend and e.backend.spec.get("clusterIP") == "None" and not e.backend.ready
-    if (e.failed_lookup and not is_headless) or e.works_with(Variation.OTHER_ADDRESS):
-        # The requests never went to the right address, so later hops don't explain their failure.
-        found = [each for each in found if each.hop in ("source pod", "dns")]
-    return sorted(found, key=_rank)
-
-
-def _rank(finding: Finding) -> tuple[int, bool, int]:
-    return MOST_SEVERE_FIRST.index(finding.severity), finding.code in LATE, ORDER.index(finding.hop)
-
-
-def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: Problem) -> Finding:
+def _locate(e: PlainEvidence, hop: Hop, problem: Problem) -> Location:
     namespace = e.pod["metadata"]["namespace"]
     backend = e.backend
-    hop = detection.hop or cause.hop
     names = {
         "kubectl_all": kubectl(e.context),
         "kubectl_origin": kubectl(e.context, namespace),
@@ -54,24 +31,35 @@ def _create_finding(e: PlainEvidence, cause: Cause[PlainEvidence], detection: Pr
     if backend:
         names |= {"kubectl": kubectl(backend.context, backend.namespace), "service": backend.name}
         names |= {"pod": get_name(backend.pods[0])} if backend.pods else {}
-    fix = hints.complete(fill_placeholders(detection.fix or cause.fix, names | dict(detection.names)))
-    context = backend.context if backend and ORDER.index(hop) > ORDER.index("network") else e.context
-    severity = detection.severity or cause.severity
-    details = [] if severity == "note" else [*e.facts.get(cause.code, ()), *_explain_target(e)]
-    return Finding(
-        cause.code,
-        hop,
-        datacenter=detection.datacenter or context,
-        fact=cause.fact,
-        text="; ".join((detection.text, *details)),
-        fix=fix,
-        severity=severity,
-    )
+    context = backend.context if backend and PLAIN_PATH.is_after(hop, "network") else e.context
+    return Location(problem.datacenter or context, names)
 
 
-def _explain_target(e: PlainEvidence) -> Iterator[str]:
+PLAIN_PATH: PathKind[PlainEvidence] = PathKind(tuple(PLAIN_HOPS), PLAIN_CAUSES, _locate)
+
+
+def find_causes(e: PlainEvidence) -> list[Finding]:
+    """Return the findings that can explain the requests' results."""
+    found = PLAIN_PATH.find(e)
+    if not e.works and e.is_remote and (e.proxied or e.lacks_sidecar):
+        # The application's requests take another path than these direct requests.
+        found = [each for each in found if each.hop not in ("dns", "egress policy", "network")]
+    is_headless = e.backend and e.backend.spec.get("clusterIP") == "None" and not e.backend.ready
+    if (e.failed_lookup and not is_headless) or e.works_with(Variation.OTHER_ADDRESS):
+        # The requests never went to the right address, so later hops don't explain their failure.
+        found = [each for each in found if each.hop in ("source pod", "dns")]
+    return [each if each.severity == "note" else _add_details(e, each) for each in found]
+
+
+def _add_details(e: PlainEvidence, finding: Finding) -> Finding:
+    for conclusion in (*e.conclusions.get(finding.code, ()), *_explain_target(e)):
+        finding = conclusion.add_to(finding)
+    return finding
+
+
+def _explain_target(e: PlainEvidence) -> Iterator[Conclusion]:
     """Yield why the trace tested another destination than the user named."""
     if e.redirects and not e.is_looping:
-        yield f"{e.redirects[0]} redirects to {e.shown_target}"
+        yield Conclusion(f"{e.redirects[0]} redirects to {e.shown_target}")
     if e.replica_set and e.replica_set.traced in e.replica_set.advertised and not e.works:
-        yield f"the replica set advertises the member {e.replica_set.traced}"
+        yield Conclusion(f"the replica set advertises the member {e.replica_set.traced}")

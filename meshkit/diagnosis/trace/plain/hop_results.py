@@ -11,7 +11,7 @@ from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.plain.causes.dns import describe_lookup
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.plain.findings import ORDER
+from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH
 from meshkit.diagnosis.trace.plain.measurements import summarize, summarize_counts
 from meshkit.diagnosis.trace.plain.path import Backend, PolicyCheck
 from meshkit.diagnosis.trace.plain.sidecars import find_mesh
@@ -22,17 +22,14 @@ WAYS = {"ephemeral": "an ephemeral container in", "stand-in": "a stand-in for", 
 
 def mark_hops(e: PlainEvidence, verdict: Verdict, first: Hop | None, cause: Finding | None) -> Iterator[HopResult]:
     """Yield the hops that the path has. ``first`` is the first hop with a problem."""
-    results = {each.hop: each for each in _describe_hops(e)}
-    for hop in ORDER:
-        result = results.get(hop)
-        if hop == first:
-            failure = describe_lookup(e.failed_lookup) if e.failed_lookup else e.describe_failures()
-            state: HopVerdict = "degraded" if verdict == "degraded" else "broken"
-            yield HopResult(hop, state, result.took_s if result else None, cause.text if cause else failure)
-        elif result and first and verdict != "degraded" and ORDER.index(hop) > ORDER.index(first):
-            yield replace(result, verdict="not reached", took_s=None)
-        elif result:
-            yield result
+    results = list(_describe_hops(e))
+    marked = None
+    if first:
+        failure = describe_lookup(e.failed_lookup) if e.failed_lookup else e.describe_failures()
+        state: HopVerdict = "degraded" if verdict == "degraded" else "broken"
+        took_s = next((each.took_s for each in results if each.hop == first), None)
+        marked = HopResult(first, state, took_s, cause.text if cause else failure)
+    return PLAIN_PATH.mark_hops(results, marked)
 
 
 def _describe_hops(e: PlainEvidence) -> Iterator[HopResult]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from meshkit.base.kubernetes import Manifest
 from meshkit.base.protocols.headers import Fields
+from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.plain.arguments import Target, TraceOptions, Via
 from meshkit.diagnosis.trace.plain.authorization import Authorization
 from meshkit.diagnosis.trace.plain.circumstances import Forwarding, PathRestart, ReplicaSet, Throttling, Upstream
@@ -91,7 +92,7 @@ class PathRecord:
     watch: WatchLog | None = None
     idle_obstacle: str = ""
     """Why --idle has no result."""
-    facts: dict[str, Sequence[str]] = field(default_factory=dict)
+    conclusions: dict[str, Sequence[Conclusion]] = field(default_factory=dict)
     """What the trace read after it had found a cause, by the cause's code."""
     changes: Sequence[str] = ()
     workload: Manifest | None = None

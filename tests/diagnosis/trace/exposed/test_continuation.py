@@ -22,6 +22,7 @@ def create(hops, verdict, code="", hop=None, fix="fix"):
 ANSWERED = create(PLAIN_HOPS, "healthy")
 CONNECTED = replace(ANSWERED, tested="connection")
 ABORTED = create(PLAIN_HOPS, "broken", "response_aborted", "application", PROXY_LOG)
+ABORTED = replace(ABORTED, cause=replace(ABORTED.cause, subject="api:80"))
 BLOCKED = create(PLAIN_HOPS, "broken", "egress_policy_denies", "egress policy")
 EXPIRED = create(PLAIN_HOPS, "broken", "tls_expired", "application")
 WORKING = create(PATH, "healthy")

@@ -15,10 +15,11 @@ from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
 from meshkit.base.model.nodes import LostNode
+from meshkit.diagnosis.trace.common.consul_values import ChainTarget, Rule
 from meshkit.diagnosis.trace.evidence import Pod
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import ChainTarget, Measurement, Rule
+from meshkit.diagnosis.trace.mesh.evidence import Measurement
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 UNSEEN_SOCKETS = Pod("backend", "shop", "10.42.0.5", ready=True)

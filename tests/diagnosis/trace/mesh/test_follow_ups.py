@@ -10,11 +10,11 @@ from fakes import evidence as seen
 from fakes.loopback import FileContent
 from fakes.restarted_pods import create_restarted
 from meshkit.base.errors import ForbiddenError
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed
 from meshkit.diagnosis.trace.follow_ups import logs, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion, follow_up
+from meshkit.diagnosis.trace.follow_ups.conclusion import follow_up
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject

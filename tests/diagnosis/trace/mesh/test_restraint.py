@@ -13,13 +13,14 @@ from fakes import evidence as seen
 from fakes.cases import DEAD, HEAVY, NO_REPLY
 from fakes.evidence import FAR, TIMEOUT, healthy
 from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.trace.common.consul_values import ChainTarget, HealthCheck
 from meshkit.diagnosis.trace.evidence import DataSource
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import control_plane
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.mesh.evidence import CONSUL, ChainTarget, Evidence, HealthCheck, Measurement
-from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.diagnosis.trace.mesh.evidence import CONSUL, Evidence, Measurement
+from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
@@ -462,5 +463,5 @@ def test_reason_belongs_to_the_same_datacenter() -> None:
     changed = replace(evidence, route=route, source=source, destination=destination, unavailable=unavailable)
 
     cause = next(cause for cause in control_plane.CAUSES if cause.code == "servers_unreachable")
-    texts = [finding.text for finding in evaluate(changed, cause)]
+    texts = [finding.text for finding in MESH_PATH.evaluate(changed, cause)]
     assert texts == [f"can't reach a Consul server in {name}: {name} is down" for name in ("prod-eks", "eks")]

@@ -150,7 +150,7 @@ def test_broken_response_with_status_200_is_blamed_on_application(error, code, w
 
 def test_slow_tls_handshake_degrades():
     assert judge(*[replace(GOOD, connect_s=0.1, tls_s=2, response_s=0.1)] * 3).cause.code == "response_slow"
-    assert judge(*[replace(GOOD, connect_s=0.45, tls_s=1.1, response_s=0.5)] * 3).verdict == "healthy"
+    assert judge(*[replace(GOOD, connect_s=0.39, tls_s=1.1, response_s=0.5)] * 3).verdict == "healthy"
 
 
 @pytest.mark.parametrize(("resets", "hop"), [(0, "network"), (4, "destination pod")])

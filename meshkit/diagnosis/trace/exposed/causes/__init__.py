@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 from meshkit.diagnosis.trace.cause import Cause
-from meshkit.diagnosis.trace.exposed.causes import access, application, capacity, degradation, proxies, renewal, route
+from meshkit.diagnosis.trace.exposed.causes import (
+    access,
+    application,
+    capacity,
+    degradation,
+    proxies,
+    renewal,
+    route,
+    symptoms,
+)
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 
 PROXY_CAUSES: tuple[Cause[ExposedEvidence], ...] = (*capacity.CAUSES, *renewal.CAUSES, *proxies.CAUSES)
@@ -13,5 +22,5 @@ EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *access.CAUSES,
     *application.CAUSES,
     *degradation.CAUSES,
-    *proxies.SYMPTOMS,
+    *symptoms.CAUSES,
 )

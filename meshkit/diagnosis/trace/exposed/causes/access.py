@@ -5,8 +5,8 @@ from __future__ import annotations
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.mesh import catalog
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod.names import NO_KEYS
 

@@ -2,21 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterable, Iterator
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Finding
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.path_restarts import PathRestart, detect_memory_kills
+from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.path_restarts import MEMORY_KILL, PathRestart
 from meshkit.diagnosis.trace.pod_history import list_restarts
 
 SLOW = "exposure_slow"
 OOM_KILL = "exposure_oom_kill"
+RAISE_LIMIT = "raise the container's memory limit. Show the proxies' settings: meshkit expose proxies"
 CAUSES = Causes[ExposedEvidence]("service")
+
+
+def _is_between_proxies(_: ExposedEvidence, delay: Finding, other: Finding) -> bool:
+    """Return whether a gateway or the network explains a delay that would otherwise be blamed on the proxies."""
+    return delay.hop == "destination sidecar" and other.hop in GATEWAY_HOPS and other.code != OOM_KILL
 
 
 @CAUSES.add(
@@ -26,6 +32,7 @@ CAUSES = Causes[ExposedEvidence]("service")
     evidence="two requests in a row are slow; the trace times the lookup, the connection and the application",
     fix=f"find the slow step within the application. Start with its log: {APPLICATION_LOGS}",
     severity="warning",
+    explained_by=_is_between_proxies,
 )
 def _detect_slow_phase(evidence: ExposedEvidence) -> Problems:
     answer = evidence.repeated or evidence.answer
@@ -80,27 +87,13 @@ def list_path_restarts(evidence: ExposedEvidence) -> Iterator[PathRestart]:
     for side, hop, pods in groups:
         if side.now is None:
             continue
+        fix = f"{RAISE_LIMIT} {side.place}" if hop in ("source sidecar", "destination sidecar") else ""
         for pod in pods:
             for restart in list_restarts(pod, side.now):
-                yield PathRestart(restart, hop, side.place.datacenter, context=side.context)
+                yield PathRestart(restart, hop, side.place.datacenter, context=side.context, memory_fix=fix)
 
 
-@CAUSES.add(
-    OOM_KILL,
-    "a container on the path to an exposed Service recently ran out of memory",
-    symptom="the path works now, but requests failed during the restart, and will probably fail again",
-    evidence="a pod of the application, the proxies or the gateways shows an exit with the reason OOMKilled "
-    "in the last hour",
-    fix="give the container that the evidence names more memory",
-    severity="warning",
-)
-def _detect_memory_kill(evidence: ExposedEvidence) -> Problems:
-    if not evidence.succeeded:
-        return
-    places: dict[Hop | None, str] = {hop: str(side.place) for side, hop in evidence.sides}
-    for detection in detect_memory_kills(list_path_restarts(evidence)):
-        if place := places.get(detection.hop):
-            fix = "raise the container's memory limit. Show the proxies' settings: meshkit expose proxies {place}"
-            yield replace(detection, fix=fix, names={"place": place})
-        else:
-            yield detection
+@CAUSES.include(MEMORY_KILL, code=OOM_KILL)
+def _observe_restarts(evidence: ExposedEvidence) -> Iterator[Iterable[PathRestart]]:
+    if evidence.succeeded:
+        yield list_path_restarts(evidence)

@@ -1,4 +1,4 @@
-"""Detect proxies that are missing, not ready, out of date or without a response from other proxies."""
+"""Detect proxies that are missing, not ready or out of date."""
 
 from __future__ import annotations
 
@@ -14,26 +14,18 @@ from meshkit.diagnosis.trace.exposed.causes.renewal import (
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.namespaces import format_removal
 from meshkit.services.expose.pod import task_errors
-from meshkit.services.expose.pod.names import PROXY, UNREACHABLE
-from meshkit.services.expose.pod.status import is_failing
+from meshkit.services.expose.pod.names import PROXY
 
 LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
 APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"
 NAMESPACE_DELETED = "exposure_namespace_deleted"
-NO_RESPONSE = "proxies_no_response"
-REQUESTS_FAILING = "requests_failing"
 OPTIONAL_TASKS = frozenset(
     {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration", "objects"}
 )
 """The agent's tasks without which a proxy can start."""
 
-MIN_FAILURES = 2
-MIN_SHARE = 0.01
-"""Fewer failed requests are not worth a warning."""
 
 CAUSES = Causes[ExposedEvidence]("source sidecar")
-SYMPTOMS = Causes[ExposedEvidence]("source sidecar")
-"""Failures that most broken paths lead to. A trace reports them only if no other cause explains them."""
 
 
 def _find_errors(evidence: ExposedEvidence, code: str) -> Problems:
@@ -239,42 +231,3 @@ def _detect_failing_handshakes(evidence: ExposedEvidence) -> Problems:
     there = evidence.path.server.datacenter
     if any(there in page.get("failing_handshakes", ()) for page in evidence.source.serving.values()):
         yield Problem(f"some handshakes of the proxies in {evidence.path.caller} with those in {there} keep failing")
-
-
-@SYMPTOMS.add(
-    NO_RESPONSE,
-    "the caller's proxies get no response from the destination's proxies",
-    symptom="requests fail, or go to another datacenter",
-    evidence="the caller's proxies report the datacenter as unreachable, and no other cause explains that",
-    fix="check that NetworkPolicies let the proxies and the mesh gateways connect, then run: meshkit check --deep",
-    severity="suspected",
-)
-def _detect_unreachable(evidence: ExposedEvidence) -> Problems:
-    if details := sorted({each["detail"] or "timeout" for each in evidence.reports if each["state"] == UNREACHABLE}):
-        text = f"the proxies in {evidence.path.caller} get no response from {evidence.path.server}: {details[0]}"
-        yield Problem(text, fix="" if evidence.answer else "find the broken hop: {trace}")
-
-
-@SYMPTOMS.add(
-    REQUESTS_FAILING,
-    "the recent requests of callers have failed",
-    hop="service",
-    symptom="callers get server errors or no responses, or their TCP connections close at once",
-    evidence="in a calling proxy, a fifth of the recent requests have failed; more than 1% is a warning",
-    fix="read the application's log if a trace works, because then only some requests fail. To trace, run: {trace}",
-    severity="suspected",
-)
-def _detect_failed_requests(evidence: ExposedEvidence) -> Problems:
-    path = evidence.path
-    found = [each for page in evidence.source.serving.values() if (each := page.get("outcomes", {}).get(path.key))]
-    if not found or evidence.is_elsewhere:
-        return
-    worst = max(found, key=lambda each: (is_failing(each), each["failed"]))
-    if worst["failed"] >= MIN_FAILURES and worst["failed"] > MIN_SHARE * worst["requests"]:
-        unit = "connections" if path.port.protocol == "tcp" else "requests"
-        outcome = "got no response" if worst["unanswered"] == worst["failed"] else "failed"
-        yield Problem(
-            f"{worst['failed']} of the last {worst['requests']} {unit} from {path.caller} to {path.address} {outcome}",
-            severity="suspected" if is_failing(worst) else "warning",
-            fix=f"find the failed {unit} in the application's log: {APPLICATION_LOGS}" if evidence.answer else "",
-        )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.exposed.causes.symptoms import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
 from meshkit.services.expose import members
@@ -160,12 +161,13 @@ def _detect_changed_port(evidence: ExposedEvidence) -> Problems:
 
 
 @CAUSES.add(
-    "import_unreachable",
+    IMPORT_UNREACHABLE,
     "pods can't connect to the imported Service",
     symptom="the name doesn't resolve, or connections fail although the proxies are ready",
     evidence="a proxy's pod can't resolve the Service's name, or can't connect to its address",
     fix="check the cluster's DNS and kube-proxy: {kubectl_all} -n kube-system get pods",
     severity="suspected",
+    explained_by=is_fault,
 )
 def _detect_dead_import(evidence: ExposedEvidence) -> Problems:
     path = evidence.path
@@ -208,7 +210,8 @@ def _detect_egress(evidence: ExposedEvidence) -> Problems:
 )
 def _detect_drained(evidence: ExposedEvidence) -> Problems:
     if DRAINED in evidence.states:
-        yield Problem(f"{evidence.path.server.datacenter} is drained for {evidence.path.exposure.hostname}")
+        there = evidence.path.server.datacenter
+        yield Problem(f"{there} is drained for {evidence.path.exposure.hostname}", there)
 
 
 @CAUSES.add(

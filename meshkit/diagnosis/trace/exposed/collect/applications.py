@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_value
 from meshkit.clusters.backends.base.kube import Manifest
+from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence
-from meshkit.diagnosis.trace.follow_ups.pods import list_pods
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 

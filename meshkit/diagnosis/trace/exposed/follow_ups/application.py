@@ -8,10 +8,11 @@ import ssl
 from contextlib import suppress
 
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_ready, kubectl
+from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.pod_reader import parse_pod
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
-from meshkit.diagnosis.trace.mesh.collect.clusters import parse_pod, read_sockets
+from meshkit.diagnosis.trace.mesh.collect.clusters import read_sockets
 from meshkit.diagnosis.trace.plain.policies import find_port
 from meshkit.services.expose.pod.names import REFUSED
 

@@ -7,12 +7,11 @@ from dataclasses import replace
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, is_ready, kubectl
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.cause import fill_placeholders
+from meshkit.diagnosis.trace.cause import Conclusion, fill_placeholders
 from meshkit.diagnosis.trace.exposed.causes.proxies import LOGS
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.mesh.consul import envoy, gateway_refusals
 
 LIMITS = frozenset({"proxies_connection_limit", "proxies_memory_limit"})

@@ -6,13 +6,14 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.clusters.backends.base.kube import Ref
+from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.exposed.causes.route import REPAIR_ZONE
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
 from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
@@ -68,7 +69,7 @@ def explain_consul(subject: Subject) -> Conclusion | None:
     """Return why the proxies can't reach the Consul servers."""
     kube = subject.kube
     namespace = subject.context.get_cluster(subject.side.place.datacenter).namespace
-    servers = pods.list_pods(kube, namespace, SERVER_SELECTOR)
+    servers = list_pods(kube, namespace, SERVER_SELECTOR)
     unready = pods.explain_workload(kube, Ref("StatefulSet", SERVERS, namespace), SERVER_SELECTOR)
     return unready or network.explain_policies(kube, subject.proxies, servers, HTTPS_PORT)
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.exposed.collect.gather import read_pods
 from meshkit.diagnosis.trace.exposed.diagnosis import diagnose_ports
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.exposed.follow_ups import application, limits, proxies
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import logs, network, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion, Origins, Step, follow_up, identify
+from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.names import PROXY

@@ -46,5 +46,4 @@ MESH_CAUSES: tuple[Cause[Evidence], ...] = (
     *control_plane.CAUSES,
     *delays.CAUSES,
     *history.CAUSES,
-    *replies.SYMPTOMS,
 )

@@ -28,10 +28,11 @@ SETTINGS = frozenset(
 CAUSES = Causes[Evidence]("lookup")
 
 
-def explains(evidence: Evidence, finding: Finding) -> bool:
+def _can_cause(evidence: Evidence, difference: Finding, other: Finding) -> bool:
     """Return whether different config entries can be the reason for another finding."""
-    is_outdated = any(side.datacenter == finding.datacenter and not side.primary for side in evidence.sides)
-    return finding.code in MISMATCHES or (finding.code in SETTINGS and is_outdated)
+    is_outdated = any(side.datacenter == other.datacenter and not side.primary for side in evidence.sides)
+    can_follow = other.code in MISMATCHES or (other.code in SETTINGS and is_outdated)
+    return difference.severity == "suspected" and can_follow
 
 
 @CAUSES.add(
@@ -43,6 +44,7 @@ def explains(evidence: Evidence, finding: Finding) -> bool:
     fix="wait a minute. If the entries still differ, search the server log for replication errors: "
     "{server_logs} | grep -i replicat",
     severity="suspected",
+    leads_to=_can_cause,
 )
 def _detect_difference(evidence: Evidence) -> Problems:
     """Report differences as suspected causes only if the network works, because replication needs it too."""

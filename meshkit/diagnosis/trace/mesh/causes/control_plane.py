@@ -5,8 +5,11 @@ Existing connections may still work.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, UnreachableCluster
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
 
 CAUSES = Causes[Evidence]("control plane")
@@ -17,19 +20,11 @@ def _get_reason(evidence: Evidence, name: str, datacenter: str) -> str:
     return f": {error.text}" if error else ""
 
 
-@CAUSES.add(
-    "cluster_unreachable",
-    "meshkit can't reach a cluster's API server",
-    symptom="parts of the path can't be checked, but the mesh itself may work",
-    evidence="requests to the API server in the kubeconfig context fail",
-    fix="check your VPN, credentials and kubeconfig: {kubectl_all} get nodes",
-    severity="note",
-)
-def _detect_unreachable_cluster(evidence: Evidence) -> Problems:
+@CAUSES.include(CLUSTER_UNREACHABLE)
+def _observe_unreachable_clusters(evidence: Evidence) -> Iterator[UnreachableCluster]:
     for side in evidence.sides:
         if not side.reachable:
-            text = f"can't reach the API server of {side.datacenter}"
-            yield Problem(text + _get_reason(evidence, API_SERVER, side.datacenter), side.datacenter)
+            yield UnreachableCluster(side.datacenter, evidence.find_error(API_SERVER, side.datacenter))
 
 
 @CAUSES.add(

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
@@ -37,6 +37,7 @@ def _list_delays(evidence: Evidence) -> Iterator[tuple[Hop, float]]:
     evidence="the tagged request took over a second, and the Envoy adds over half a second to TLS handshakes",
     fix="give the Envoy more CPU. Show its resources with: {describe_pod}",
     severity="warning",
+    rank=Rank.VAGUE,
 )
 def _detect_slow_envoy(evidence: Evidence) -> Problems:
     request = evidence.request
@@ -61,6 +62,7 @@ def _detect_slow_envoy(evidence: Evidence) -> Problems:
     evidence="with --by-name, the lookup took over a second",
     fix="find the slow step between the cluster's DNS and Consul: meshkit dns status",
     severity="warning",
+    rank=Rank.VAGUE,
 )
 def _detect_slow_lookup(evidence: Evidence) -> Problems:
     lookup = evidence.measurements.get(measurement_keys.DNS)

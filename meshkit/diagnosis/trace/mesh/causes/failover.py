@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.consul_values import ChainTarget
 from meshkit.diagnosis.trace.mesh import request_progress
-from meshkit.diagnosis.trace.mesh.evidence import ChainTarget, Evidence
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 EJECTED = "failed_outlier_check"

@@ -9,6 +9,7 @@ from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction.messages import shorten
 from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
+from meshkit.diagnosis.trace.mesh.causes.lost_pods import has_lost_gateway, is_sent_to_lost_node
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import FEDERATION_STATES, GATEWAYS, Evidence, Measurement, PathEnd
 
@@ -213,6 +214,7 @@ def _detect_wrong_selector(evidence: Evidence) -> Problems:
     symptom="connections to the Service time out or are refused, but connections to the pod succeed",
     evidence="connections from the probe's pod to the gateway's pod succeed, but connections to the Service fail",
     fix="check that kube-proxy or its replacement runs on all nodes: {kubectl_all} -n kube-system get pods -o wide",
+    explained_by=is_sent_to_lost_node,
 )
 def _detect_dead_service(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
@@ -292,6 +294,7 @@ def _detect_unknown_sni(evidence: Evidence) -> Problems:
     fix="delete the pod with address {address}, so that a new pod starts. Find the pod with: "
     "{kubectl} get pods -l component=mesh-gateway -o wide",
     severity="suspected",
+    explained_by=is_sent_to_lost_node,
 )
 def _detect_unresponsive_pod(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):
@@ -309,6 +312,7 @@ def _detect_unresponsive_pod(evidence: Evidence) -> Problems:
     evidence="the gateway's Deployment has fewer ready than desired replicas",
     fix="find out why pods are missing or not ready: {kubectl} describe deployments,pods -l component=mesh-gateway",
     severity="warning",
+    explained_by=has_lost_gateway,
 )
 def _detect_degraded(evidence: Evidence) -> Problems:
     for side, hop in list_gateways(evidence):

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 
-from meshkit.base.model.problems import Problems
 from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.path_restarts import PathRestart, detect_memory_kills
+from meshkit.diagnosis.trace.path_restarts import MEMORY_KILL, PathRestart
 from meshkit.diagnosis.trace.pod_history import list_restarts
 from meshkit.mesh.consul.envoy import CONTAINERS
 
@@ -29,14 +28,7 @@ def list_path_restarts(evidence: Evidence) -> Iterator[PathRestart]:
             yield PathRestart(restart, "service" if is_service else hop, side.datacenter, context=side.context)
 
 
-@CAUSES.add(
-    "recent_oom_kill",
-    "a container on the path recently ran out of memory",
-    symptom="the path works now, but requests failed during the restart, and will probably fail again",
-    evidence="the status of a service's or gateway's pod shows an exit with the reason OOMKilled in the last hour",
-    fix="give the container that the evidence names more memory",
-    severity="warning",
-)
-def _detect_memory_kill(evidence: Evidence) -> Problems:
+@CAUSES.include(MEMORY_KILL)
+def _observe_restarts(evidence: Evidence) -> Iterator[Iterable[PathRestart]]:
     if evidence.succeeded:
-        yield from detect_memory_kills(list_path_restarts(evidence))
+        yield list_path_restarts(evidence)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.catalog import PERMISSIONS
+from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh import request_progress
-from meshkit.diagnosis.trace.mesh.catalog import PERMISSIONS
-from meshkit.diagnosis.trace.mesh.evidence import Evidence, Rule
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 
 ANY = "*"
 DENIED = "the destination's sidecar closes the connection or returns 403, and rbac.denied increases"

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import tokens
-from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, Evidence
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 
 MAX_UPSTREAMS = 6
 NO_RESPONSE = frozenset({"timeout_resolve", "timeout_reply", "refused", "unreachable", "no_route"})

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.base.model.thresholds import HEAVY_LOSS, SLOW_ROUND_TRIP_S, is_lossy
+from meshkit.base.model.thresholds import HEAVY_LOSS, is_lossy
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import gateways
+from meshkit.diagnosis.trace.mesh.causes.lost_pods import is_sent_to_lost_node
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement, PathEnd
 from meshkit.probes.reasons import MTU_BLACK_HOLE
 
@@ -214,22 +216,14 @@ def _detect_mtu_black_hole(evidence: Evidence) -> Problems:
         yield Problem(text, here, severity="error")
 
 
-@CAUSES.add(
-    "packet_loss",
-    "packets are lost between the two datacenters",
-    symptom="some requests are slow or time out",
-    evidence="the kernel had to resend packets while connecting",
-    fix="ask the network team to find the cause. Measure the loss in both directions with: meshkit probe matrix",
-    severity="warning",
-)
-def _detect_loss(evidence: Evidence) -> Problems:
+@CAUSES.include(LOSS, explained_by=is_sent_to_lost_node)
+def _observe_loss(evidence: Evidence) -> Iterator[Link]:
     for _, found, begin, end in _directions(evidence):
         if _has_loss(found):
             lost = found.failed + found.resent
-            text = f"{lost} of {found.sent} connections from {begin} to {end} lost a packet"
-            is_heavy = lost > HEAVY_LOSS * found.sent and not evidence.succeeded
-            yield Problem(text, begin, severity="suspected" if is_heavy else None)
-            return
+            is_heavy = lost > HEAVY_LOSS * found.sent
+            yield Link(begin, end, sent=found.sent, lost=lost, can_explain=is_heavy and not evidence.succeeded)
+            return  # each handshake crosses both directions
 
 
 @CAUSES.add(
@@ -239,6 +233,7 @@ def _detect_loss(evidence: Evidence) -> Problems:
     evidence="of many simultaneous connections, some get no response and the other connections lose no packets",
     fix="find the failed gateway pod or load balancer target: {kubectl} get pods -l component=mesh-gateway -o wide",
     severity="warning",
+    explained_by=is_sent_to_lost_node,
 )
 def _detect_partly_unanswered(evidence: Evidence) -> Problems:
     for name, found, begin, end in _directions(evidence):
@@ -251,20 +246,12 @@ def _detect_partly_unanswered(evidence: Evidence) -> Problems:
             yield Problem(text, end, severity="suspected" if is_cause else None)
 
 
-@CAUSES.add(
-    "network_slow",
-    "the round-trip time between the datacenters is over 400 ms",
-    symptom="requests take several round trips, so short timeouts expire",
-    evidence="the kernel measures a round-trip time over 400 ms for connections to the other gateway",
-    fix="ask the network team to check for a congested link or a detour. Rule out overloaded nodes first: "
-    "{kubectl_all} describe nodes",
-    severity="warning",
-)
-def _detect_latency(evidence: Evidence) -> Problems:
+@CAUSES.include(LATENCY)
+def _observe_latency(evidence: Evidence) -> Iterator[Link]:
     found = evidence.measurements.get(measurement_keys.FORWARD)
-    if found and found.rtt_s is not None and found.rtt_s > SLOW_ROUND_TRIP_S:
-        text = f"the round-trip time to {evidence.destination.datacenter} is {1000 * found.rtt_s:.0f} ms"
-        yield Problem(text, evidence.source.datacenter, severity="suspected" if _has_timed_out(evidence) else None)
+    if found and found.rtt_s:
+        ends = (evidence.source.datacenter, evidence.destination.datacenter)
+        yield Link(*ends, rtt_s=found.rtt_s, can_explain=_has_timed_out(evidence))
 
 
 @CAUSES.add(

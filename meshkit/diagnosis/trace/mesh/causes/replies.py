@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT
@@ -99,8 +99,6 @@ EXTENSIONS = (
 OWN_RESPONSE = "a sidecar responded by itself"
 
 CAUSES = Causes[Evidence]("source sidecar")
-SYMPTOMS = Causes[Evidence]("destination sidecar")
-"""Responses that most broken paths lead to. A trace reports them only if it finds no other cause."""
 
 
 def _find_replies(evidence: Evidence, code: str) -> Problems:
@@ -213,26 +211,28 @@ def _detect_envoy_reply(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "envoy_reply")
 
 
-@SYMPTOMS.add(
+@CAUSES.add(
     "rbac_denied",
     "a sidecar's RBAC filter denies the request",
+    hop="destination sidecar",
     symptom="the sidecar returns 403",
     evidence=f"{OWN_RESPONSE}, rbac.denied increased, and no other cause explains it",
     fix="check the intentions of all services to which the request can be routed: meshkit intentions",
     severity="suspected",
+    rank=Rank.SYMPTOM,
 )
 def _detect_rbac_denied(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "rbac_denied")
 
 
-@SYMPTOMS.add(
+@CAUSES.add(
     "upstream_failed",
     "a sidecar returns an error, because it got no valid response from the next hop",
-    hop="source sidecar",
     symptom="the sidecar returns 502, 503 or 504 (response flag UF, UC, UR, UH, UO, UT or UPE)",
     evidence=f"{OWN_RESPONSE}, a counter of failed connections or requests increased, and no other cause explains it",
     fix="search the Envoy's log at the time of the request: {pod_logs}",
     severity="suspected",
+    rank=Rank.SYMPTOM,
 )
 def _detect_upstream_failed(evidence: Evidence) -> Problems:
     return _find_replies(evidence, "upstream_failed")

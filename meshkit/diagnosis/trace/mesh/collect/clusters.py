@@ -7,16 +7,16 @@ from collections.abc import Sequence
 from time import monotonic
 
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import get_condition, is_ready, secret_text
+from meshkit.base.kubernetes import get_condition, secret_text
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes, was_ready
-from meshkit.clusters.pods import find_unready_containers
+from meshkit.diagnosis.trace.common.pod_reader import parse_pod
 from meshkit.diagnosis.trace.evidence import Pod
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd
 from meshkit.diagnosis.trace.sockets import Sockets, parse_sockets
-from meshkit.mesh.consul import envoy, gateway, names
+from meshkit.mesh.consul import gateway, names
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
@@ -88,26 +88,6 @@ def _get_address(service: Manifest | None) -> tuple[str, int] | None:
     address = str(service["spec"].get("clusterIP") or "").removeprefix("None")
     ports = service["spec"].get("ports") or ()
     return (address, int(ports[0]["port"])) if address and ports else None
-
-
-def parse_pod(found: Manifest) -> Pod:
-    """Return the fields of a pod that a trace needs."""
-    scheduled = get_condition(found, "PodScheduled")
-    node = get_lost_node(found)
-    reasons = (
-        *([f"not scheduled: {scheduled.get('message', '')}"] if scheduled.get("status") == "False" else ()),
-        *(f"{container}: {reason}" for container, reason in find_unready_containers(found)),
-    )
-    return Pod(
-        name=str(found["metadata"]["name"]),
-        namespace=str(found["metadata"]["namespace"]),
-        address=str(found.get("status", {}).get("podIP", "")),
-        ready=is_ready(found) and not found["metadata"].get("deletionTimestamp"),
-        not_ready_reasons=(f"{node} doesn't respond",) if node else reasons,
-        containers=envoy.list_containers(found),
-        lost_node=node,
-        manifest=found,
-    )
 
 
 def find_pod(kube: Kube, address: str) -> Pod | None:

@@ -15,21 +15,12 @@ from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.concurrent_calls import call_all
+from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, Instance, Rule
 from meshkit.diagnosis.trace.evidence import DataSource
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.mesh import catalog, settings
-from meshkit.diagnosis.trace.mesh.evidence import (
-    FEDERATION_STATES,
-    GATEWAYS,
-    LEADER,
-    Chain,
-    ChainTarget,
-    ConsulView,
-    Entries,
-    Instance,
-    PathEnd,
-    Rule,
-)
+from meshkit.diagnosis.trace.mesh import settings
+from meshkit.diagnosis.trace.mesh.evidence import FEDERATION_STATES, GATEWAYS, LEADER, ConsulView, Entries, PathEnd
 from meshkit.mesh.consul import acl, config_entries
 from meshkit.mesh.federation.context import Context
 

@@ -9,13 +9,14 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.diagnosis.trace.mesh import catalog, components
+from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect import clusters
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Evidence, PathEnd
-from meshkit.diagnosis.trace.mesh.findings import evaluate
+from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.planning.configs import PREFIX
 
@@ -42,7 +43,9 @@ def find_issues(context: Context, dc: Datacenter) -> tuple[list[Issue], Examined
         )
         if view.sidecars:  # some services are not meant to be in the mesh
             evidence = _read_evidence(context, dc, view, name)
-            findings = [each for cause in MESH_CAUSES if cause.code in CODES for each in evaluate(evidence, cause)]
+            findings = [
+                each for cause in MESH_CAUSES if cause.code in CODES for each in MESH_PATH.evaluate(evidence, cause)
+            ]
             examined.append((evidence, findings))
             found += (issues.from_finding(each, str(evidence.route.destination)) for each in findings)
             found += _check_upstreams(context, dc, consul, view)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_labels, get_value, kubectl
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.follow_ups import logs, network, pods
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
+from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.pod_reader import list_pods
+from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.mesh.consul.names import DNS_PORT, DNS_SERVICE
@@ -22,7 +23,7 @@ def explain_forwarding(subject: Subject) -> Conclusion | None:
     if found := missing or reasons.find_separation(subject) or reasons.find({"servers_apart"}, subject):
         return found
     kube = subject.kube
-    resolvers = pods.list_pods(kube, network.SYSTEM, network.DNS_SELECTOR)
+    resolvers = list_pods(kube, network.SYSTEM, network.DNS_SELECTOR)
     denial = network.explain_policies(kube, resolvers, subject.list_servers(), DNS_PORT)
     if denial and denial.fix:
         return denial

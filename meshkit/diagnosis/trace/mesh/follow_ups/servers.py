@@ -6,10 +6,9 @@ from functools import partial
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.cause import SERVER_LOGS
+from meshkit.diagnosis.trace.cause import SERVER_LOGS, Conclusion
 from meshkit.diagnosis.trace.evidence import list_manifests
 from meshkit.diagnosis.trace.follow_ups import logs, network
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion
 from meshkit.diagnosis.trace.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.mesh import components, settings
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways

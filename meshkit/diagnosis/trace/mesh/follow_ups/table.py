@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.follow_ups.conclusion import Conclusion, Origins, Step, follow_up, identify
+from meshkit.diagnosis.trace.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups import (

@@ -41,7 +41,8 @@ REFUSAL_FIXES = {
 def detect_in_application(e: PlainEvidence, text: str) -> Problem:
     """Return a detection whose fix needs no pod if the destination has none."""
     has_pod = e.backend and e.backend.pods
-    return Problem(text, fix="" if has_pod else "search the destination's log for the user agent meshkit-trace")
+    fix = "" if has_pod else "search the destination's log for the user agent meshkit-trace"
+    return Problem(text, fix=fix, subject=e.target.authority)
 
 
 @CAUSES.add(
@@ -109,7 +110,10 @@ def _describe_gateway_error(e: PlainEvidence) -> Problem | None:
     address = f"{upstream.address}:{upstream.port}" if upstream else "UPSTREAM"
     fix = f"trace the path from that pod to its upstream: meshkit trace {{source}} {address}"
     return Problem(
-        text, fix=fix, names={"source": f"{backend.context}/{backend.namespace}/{get_name(backend.pods[0])}"}
+        text,
+        fix=fix,
+        names={"source": f"{backend.context}/{backend.namespace}/{get_name(backend.pods[0])}"},
+        subject=e.target.authority,
     )
 
 

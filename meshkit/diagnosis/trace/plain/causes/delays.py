@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S, is_lossy
 from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.application import LOGS, detect_in_application
@@ -55,7 +55,7 @@ def _detect_cpu_throttled(e: PlainEvidence) -> Problems:
 )
 def _detect_response_slow(e: PlainEvidence) -> Problems:
     slow = e.slow
-    if sum(bool(each.syn_retransmits) for each in e.attempts) >= MIN_SAMPLES or any(_detect_cpu_throttled(e)):
+    if is_lossy(e.lost_handshakes, len(e.attempts)) or any(_detect_cpu_throttled(e)):
         return
     if len(slow) < MIN_SAMPLES:
         if text := e.describe_watched(Phase.RESPONSE):

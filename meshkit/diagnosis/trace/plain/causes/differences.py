@@ -7,14 +7,13 @@ from typing import NamedTuple
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.causes.endpoints import describe_group, find_failing, find_unreliable, list_others
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Origin
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
 
 CAUSES = Causes[PlainEvidence]("network")
-LAST_RESORT = "works_elsewhere"
 NODE_FIX = (
     "check the firewall, the routes, the network plugin and kube-proxy of this node, or move its pods: "
     "{kubectl_all} get pods -A -o wide --field-selector spec.nodeName={node}"
@@ -118,12 +117,13 @@ def _compare_members(e: PlainEvidence) -> Iterator[Difference]:
 
 
 @CAUSES.add(
-    LAST_RESORT,
+    "works_elsewhere",
     "the same request or lookup works from another place",
     symptom="only one pod, one node or one DNS server fails",
     evidence="no other cause fits, and the request succeeds after a change of the source or the DNS server",
     fix="find out what sets the failing pod, node or server apart from the one that works",
     severity="suspected",
+    rank=Rank.VAGUE,
 )
 def _detect_works_elsewhere(e: PlainEvidence) -> Problems:
     for each in list_differences(e):

@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart
@@ -28,6 +28,7 @@ DELAY_S = 10
     "failed its liveness probe, or crashed in the last 15 minutes, and otherwise a note",
     fix="remove the reason for the exit, which the trace names",
     severity="warning",
+    rank=Rank.PAST,
 )
 def _detect_container_restarted(e: PlainEvidence) -> Problems:
     for each in sorted(e.restarts, key=lambda each: (not _is_serious(each), each.restart.age))[:MAX_RESTARTS]:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.base.model.thresholds import SLOW_STEP_S
+from meshkit.base.model.thresholds import is_lossy
 from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing, has_overflow
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -179,32 +182,25 @@ def _detect_idle_connections_dropped(e: PlainEvidence) -> Problems:
         yield Problem(f"connections don't survive a pause of {e.options.idle_s:g} s ({idle[0].error})")
 
 
-@CAUSES.add(
-    "handshakes_lost",
-    "the path loses packets",
-    symptom="some connections take a second longer, or time out",
-    evidence="several handshakes succeed only after a retransmission, and the destination's queue didn't overflow",
+@CAUSES.include(
+    LOSS,
+    code="handshakes_lost",
     fix="check the links and the VPN for loss, and the nodes and NAT gateways for full connection tables",
-    severity="warning",
 )
-def _detect_handshakes_lost(e: PlainEvidence) -> Problems:
-    lost = sum(bool(each.syn_retransmits) for each in e.attempts)
-    if lost >= MIN_SAMPLES and not has_overflow(e) and not find_failing(e) and not _is_capped(e) and e.leg.is_allowed:
-        explains = e.works and e.failures and all(each.error == TIMEOUT for each in e.failures)
-        text = f"{lost} of {len(e.attempts)} handshakes needed a retransmission"
-        yield Problem(text, severity="suspected" if explains else "warning")
-    elif lost < MIN_SAMPLES and (text := e.describe_watched(Phase.CONNECT)):
-        yield Problem(text)
+def _observe_loss(e: PlainEvidence) -> Iterator[Link]:
+    is_explained = has_overflow(e) or find_failing(e) or _is_capped(e) or not e.leg.is_allowed
+    if not (is_explained and is_lossy(e.lost_handshakes, len(e.attempts))):
+        yield Link(
+            e.context,
+            e.target.host,
+            sent=len(e.attempts),
+            lost=e.lost_handshakes,
+            watched_loss=e.describe_watched(Phase.CONNECT),
+            can_explain=e.works and bool(e.failures) and all(each.error == TIMEOUT for each in e.failures),
+        )
 
 
-@CAUSES.add(
-    "round_trip_slow",
-    "a round trip takes more than half a second",
-    symptom="all requests are slow",
-    evidence="even the fastest handshake is slower than between any two cloud regions",
-    fix="check the VPN and the routes for detours and full queues",
-    severity="warning",
-)
-def _detect_round_trip_slow(e: PlainEvidence) -> Problems:
-    if (fastest_s := min((each.connect_s for each in e.attempts if each.connect_s), default=0)) > SLOW_STEP_S:
-        yield Problem(f"the fastest handshake took {1000 * fastest_s:.0f} ms")
+@CAUSES.include(LATENCY, code="round_trip_slow", fix="check the VPN and the routes for detours and full queues")
+def _observe_latency(e: PlainEvidence) -> Iterator[Link]:
+    fastest_s = min((each.connect_s for each in e.attempts if each.connect_s), default=0)
+    yield Link(e.context, e.target.host, rtt_s=fastest_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 
 CAUSES = Causes[PlainEvidence]("application")
@@ -31,6 +31,7 @@ def _get_hop(e: PlainEvidence) -> Hop | None:
     fix="raise the server's idle limit above {limit} seconds, as with keepAliveTimeout in Node.js or --keep-alive in "
     "gunicorn",
     severity="warning",
+    rank=Rank.PAST,
 )
 def _detect_keepalive_mismatch(e: PlainEvidence) -> Problems:
     if (upstream := e.upstream) and 0 < upstream.idle_limit_s <= upstream.proxy_idle_limit_s:
@@ -50,6 +51,7 @@ def _detect_keepalive_mismatch(e: PlainEvidence) -> Problems:
     evidence="nginx logged errors in the last 15 minutes; this is only a note unless they depend on the request",
     fix="if the errors return, trace the logged URL path with --watch",
     severity="warning",
+    rank=Rank.PAST,
 )
 def _detect_proxy_logged_errors(e: PlainEvidence) -> Problems:
     if not e.proxy_errors or e.failures or any(_detect_keepalive_mismatch(e)):

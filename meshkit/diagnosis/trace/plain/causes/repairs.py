@@ -28,11 +28,9 @@ def set_service_field(backend: Backend, field: str, value: object) -> str:
     return create_patch(backend.context, "service", backend.service, [operation])
 
 
-def set_port_field(backend: Backend, field: str, value: object, port: Manifest | None = None) -> str:
-    """Return a command that sets a field of a Service's port (default: the traced one)."""
-    return set_service_field(
-        backend, f"ports/{backend.spec['ports'].index(port or backend.service_port)}/{field}", value
-    )
+def set_port_field(backend: Backend, field: str, value: object) -> str:
+    """Return a command that sets a field of the traced port of a Service."""
+    return set_service_field(backend, f"ports/{backend.spec['ports'].index(backend.service_port)}/{field}", value)
 
 
 def annotate(context: str, kind: str, manifest: Manifest, key: str, value: str) -> str:

@@ -9,6 +9,7 @@ from http import HTTPStatus
 from itertools import cycle, islice
 from typing import Any, NamedTuple
 
+from meshkit.base.model.thresholds import is_lossy
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing
 from meshkit.diagnosis.trace.plain.collect import idle, negotiation, shadowing
 from meshkit.diagnosis.trace.plain.collect.agent import Agent
@@ -131,7 +132,7 @@ def _sample_endpoints(evidence: PlainEvidence, agent: Agent, request: Request) -
 def _hold_connections(evidence: PlainEvidence, agent: Agent, request: Request) -> None:
     """Look for a limit of open connections, on request or to tell such a limit from packet loss."""
     lost = sum(bool(each.syn_retransmits or each.stage == "connect") for each in evidence.attempts)
-    is_suspected = lost >= MIN_SAMPLES and evidence.is_remote and len(evidence.addresses) == 1
+    is_suspected = is_lossy(lost, len(evidence.attempts)) and evidence.is_remote and len(evidence.addresses) == 1
     count = evidence.options.connections or (SMALL_BURST if is_suspected else 0)
     if evidence.works and count and evidence.transport == "TCP" and not evidence.risk:
         round_trip_s = min(each.connect_s for each in evidence.attempts if each.connect_s)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value, has_condition, is_ready
 from meshkit.clusters.pod_problems import get_container_statuses
+from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.log_lines import PROBLEM
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_deaf, find_failing
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_state, find_server
@@ -22,7 +23,7 @@ from meshkit.diagnosis.trace.plain.sidecars import MESHES, get_application
 from meshkit.diagnosis.trace.result import Diagnosis
 
 LOG_S = 900.0
-MAX_FACTS = 3
+MAX_CONCLUSIONS = 3
 MIDDLEWARES = "middlewares.v1alpha1.traefik.io"
 MIDDLEWARES_ANNOTATION = "traefik.ingress.kubernetes.io/router.middlewares"
 NETWORK_PODS = re.compile(
@@ -31,18 +32,18 @@ NETWORK_PODS = re.compile(
 """The names of the DaemonSets that connect a node's pods."""
 NODE_PROBLEMS = ("NetworkUnavailable", "MemoryPressure", "PIDPressure")
 
-Facts = Iterator[str]
+Conclusions = Iterator[Conclusion]
 
 
 def read(evidence: PlainEvidence, clusters: Sequence[Objects], found: Diagnosis) -> None:
-    """Add facts for the text of the cause, and the errors in the log of the pod at the broken hop."""
+    """Add conclusions about the cause, and the errors in the log of the pod at the broken hop."""
     code = found.cause.code if found.cause else ""
     backend = evidence.backend
     objects = get_cluster(clusters, backend.context) if backend else clusters[0]
     if reader := SOURCE_READERS.get(code):
-        evidence.facts[code] = list(reader(evidence, clusters[0]))[:MAX_FACTS]
+        evidence.conclusions[code] = list(reader(evidence, clusters[0]))[:MAX_CONCLUSIONS]
     elif reader := DESTINATION_READERS.get(code):
-        evidence.facts[code] = list(reader(evidence, objects))[:MAX_FACTS]
+        evidence.conclusions[code] = list(reader(evidence, objects))[:MAX_CONCLUSIONS]
     elif code == "mesh_policy_denies":
         evidence.authorization = istio.read_authorization(objects, evidence)
     elif code == "route_refuses" and evidence.route:
@@ -82,27 +83,27 @@ def _add_log(evidence: PlainEvidence, objects: Objects, pod: Manifest, container
         evidence.log_source = f"pod {get_name(pod)}"
 
 
-def _read_last_warning(objects: Objects, manifest: Manifest, kinds: Sequence[str]) -> Facts:
+def _read_last_warning(objects: Objects, manifest: Manifest, kinds: Sequence[str]) -> Conclusions:
     """Yield the last warning of an object. A Deployment's warnings are those of its ReplicaSets."""
     for event in reversed(history.list_warnings(objects, manifest["metadata"]["namespace"])):
         kind = event["involvedObject"].get("kind")
         name = event["involvedObject"].get("name", "")
         if kind in kinds and get_name(manifest) == (name.rpartition("-")[0] if kind == "ReplicaSet" else name):
-            yield f"{kind} {name} has {history.describe_event(event)}"
+            yield Conclusion(f"{kind} {name} has {history.describe_event(event)}")
             return
 
 
-def _read_pod_events(evidence: PlainEvidence, objects: Objects) -> Facts:
+def _read_pod_events(evidence: PlainEvidence, objects: Objects) -> Conclusions:
     if evidence.backend and evidence.backend.pods:
         yield from _read_last_warning(objects, evidence.backend.pods[0], ["Pod"])
 
 
-def _read_service_events(evidence: PlainEvidence, objects: Objects) -> Facts:
+def _read_service_events(evidence: PlainEvidence, objects: Objects) -> Conclusions:
     if evidence.backend:
         yield from _read_last_warning(objects, evidence.backend.service, ["Service"])
 
 
-def _read_workload_events(evidence: PlainEvidence, objects: Objects) -> Facts:
+def _read_workload_events(evidence: PlainEvidence, objects: Objects) -> Conclusions:
     if evidence.backend:
         yield from _read_last_warning(
             objects, evidence.backend.workloads[0], ["ReplicaSet", "StatefulSet", "DaemonSet"]
@@ -117,14 +118,16 @@ def _list_middlewares(objects: Objects, route: Route) -> list[Manifest]:
     return [each for each in found or () if f"{namespace}-{get_name(each)}@kubernetescrd" in references]
 
 
-def _read_dns_pods(evidence: PlainEvidence, home: Objects) -> Facts:
+def _read_dns_pods(evidence: PlainEvidence, home: Objects) -> Conclusions:
     if evidence.uses_cluster_dns:
         yield from (
-            f"DNS pod {get_name(pod)} {describe_state(pod)}" for pod in list_dns_pods(home) if not is_ready(pod)
+            Conclusion(f"DNS pod {get_name(pod)} {describe_state(pod)}")
+            for pod in list_dns_pods(home)
+            if not is_ready(pod)
         )
 
 
-def _read_nodes(evidence: PlainEvidence, home: Objects) -> Facts:
+def _read_nodes(evidence: PlainEvidence, home: Objects) -> Conclusions:
     """Yield the problems of the source's node, and of the nodes whose endpoints accept no connections."""
     silent = [each.node for each, found in evidence.direct.items() if all(a.stage == "connect" for a in found)]
     names = [evidence.pod["spec"]["nodeName"], *([] if evidence.is_remote else silent[:2])]
@@ -132,15 +135,19 @@ def _read_nodes(evidence: PlainEvidence, home: Objects) -> Facts:
         node = home.get("Node", name)
         if node and get_value(node, "status.conditions"):
             if not has_condition(node, "Ready"):
-                yield f"node {name} is not ready"
-            yield from (f"node {name} reports {each}" for each in NODE_PROBLEMS if has_condition(node, each))
+                yield Conclusion(f"node {name} is not ready")
+            yield from (
+                Conclusion(f"node {name} reports {each}") for each in NODE_PROBLEMS if has_condition(node, each)
+            )
         for pod in home.list("Pod", fields=f"spec.nodeName={name}") or ():
             kind, owner = get_controller(pod)
             if kind == "DaemonSet" and NETWORK_PODS.search(owner) and not is_ready(pod):
-                yield f"pod {pod['metadata']['namespace']}/{get_name(pod)} on node {name} {describe_state(pod)}"
+                yield Conclusion(
+                    f"pod {pod['metadata']['namespace']}/{get_name(pod)} on node {name} {describe_state(pod)}"
+                )
 
 
-Reader = Callable[[PlainEvidence, Objects], Facts]
+Reader = Callable[[PlainEvidence, Objects], Conclusions]
 DNS_SERVER_CODES = ("", "dns_no_endpoints", "dns_server_error", "dns_unreliable", "dns_slow", "dns_upstream_failing")
 NODE_CODES = ("", "service_not_forwarded", "works_elsewhere", "blocked_between_nodes", "no_route", "endpoint_failing")
 SOURCE_READERS: dict[str, Reader] = {

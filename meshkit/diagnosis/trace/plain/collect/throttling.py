@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import time
 from dataclasses import replace
 
@@ -10,6 +9,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.clusters.backends.base.kube import Execution
 from meshkit.clusters.session import AnySession
+from meshkit.diagnosis.trace.common.cpu_periods import READ_COUNTERS, parse_periods
 from meshkit.diagnosis.trace.plain.causes.delays import NOTICEABLE_S
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.circumstances import Throttling
@@ -19,8 +19,8 @@ from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES
 from meshkit.diagnosis.trace.plain.pod.messages import TIMEOUT, Attempt
 
-COMMAND = ("sh", "-c", "while read -r _; do echo $(cat /sys/fs/cgroup/cpu.stat /sys/fs/cgroup/cpu/cpu.stat); done")
-"""Prints the counters of cgroups v2 or v1 for each line of input. A second exec would itself exhaust a small limit."""
+COMMAND = ("sh", "-c", f"while read -r _; do echo $({READ_COUNTERS}); done")
+"""Prints the counters for each line of input. A second exec would itself exhaust a small limit."""
 PERIOD_S = 0.1
 """The kubelet's default period. The counter throttled_time is no substitute, because it is a sum over all CPUs."""
 
@@ -61,6 +61,6 @@ def _get_wait_s(evidence: PlainEvidence, attempt: Attempt) -> float:
 def _count_throttled_periods(execution: Execution) -> int:
     execution.send(b"\n")
     counters = next(execution.lines(time.monotonic() + READ_S, lambda: False), b"")
-    if not (found := re.search(rb"nr_throttled (\d{1,20})", counters)):
+    if not (found := parse_periods(counters)):
         raise MeshkitError("can't read cpu.stat in the container")
-    return int(found[1])
+    return found.throttled

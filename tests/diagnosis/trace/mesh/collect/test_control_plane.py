@@ -9,9 +9,10 @@ import pytest
 from fakes.consul import FakeConsul
 from fakes.shop import Shop
 from meshkit.base.errors import RejectedError, UnreachableError
+from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, Rule
 from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect import control_plane
-from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, ConsulView, Rule
+from meshkit.diagnosis.trace.mesh.evidence import ConsulView
 
 ROUTE = ServicePath(ServiceRef("eks", "frontend"), ServiceRef("aks", "backend"))
 ENTRIES = [

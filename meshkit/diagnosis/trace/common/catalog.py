@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from meshkit.diagnosis.trace.mesh.evidence import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
+from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
 from meshkit.mesh.consul import config_entries
 from meshkit.mesh.consul.gateway import get_registered_address
 

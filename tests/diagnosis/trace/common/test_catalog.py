@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from meshkit.diagnosis.trace.mesh import catalog
-from meshkit.diagnosis.trace.mesh.evidence import Rule
+from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.common.consul_values import Rule
 
 
 def entry(destination: str, source: str, action: str = "allow", **more: Any) -> dict[str, Any]:
