@@ -49,7 +49,7 @@ _MODULES = {
     "probes.nodes.node_report": "NodeReport",
     "probes.outages.outage": "Outage",
     "probes.probe_report": "ProbeReport",
-    "diagnosis.trace.result": "Diagnosis",
+    "diagnosis.trace.engine.result": "Diagnosis",
 }
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ if TYPE_CHECKING:
     from meshkit.base.events import Event
     from meshkit.base.model.federation_state import Candidate, FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
-    from meshkit.diagnosis.trace.result import Diagnosis
+    from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport

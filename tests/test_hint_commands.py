@@ -20,7 +20,7 @@ from hint_commands import QUOTED, ROOT, VALUE, find_commands, read_texts
 from linux_only import find_lab_tool
 from meshkit.base.errors import UsageError
 from meshkit.base.process import hints, invocation
-from meshkit.diagnosis.trace.cause import PAGE_NAMES
+from meshkit.diagnosis.trace.engine.cause import PAGE_NAMES
 from test_docs import PAGES, SEPARATORS, parse
 
 PLACEHOLDERS = PAGE_NAMES | {"context": QUOTED}

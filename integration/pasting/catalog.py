@@ -19,8 +19,8 @@ from meshkit.base.events import ignore
 from meshkit.base.model.problems import Problem
 from meshkit.base.process import invocation
 from meshkit.diagnosis.health.catalog import CHECKS
-from meshkit.diagnosis.trace.cause import Cause
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.cause import Cause
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import Evidence

@@ -20,7 +20,7 @@ from tracing.workload import NAMESPACE, SIDECAR_PORT, Workload
 from meshkit.base.errors import MeshkitError
 from meshkit.base.protocols import http1
 from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.lab import cluster_registry, wan

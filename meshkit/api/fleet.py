@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from meshkit.api.results import Result
     from meshkit.base.model.federation_state import FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
+    from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.diagnosis.trace.plain.arguments import Via
-    from meshkit.diagnosis.trace.result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.bandwidth.results import BandwidthReport
     from meshkit.probes.nodes.node_report import NodeReport

@@ -17,7 +17,7 @@ from meshkit.mesh.consul.config_entries import Action, Intention
 if TYPE_CHECKING:
     from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.clusters.steps import Step
-    from meshkit.diagnosis.trace.result import Diagnosis
+    from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.federation.caller import Caller
     from meshkit.mesh.federation.context import Context
     from meshkit.mesh.federation.desired.lookup import FederationChoice

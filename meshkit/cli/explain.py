@@ -48,9 +48,9 @@ def explain(
 def _find_pages() -> dict[str, tuple[str, str]]:
     """Return the short meaning and the full explanation of each code."""
     from meshkit.diagnosis.health.catalog import CHECKS
-    from meshkit.diagnosis.trace.cause import render_page
+    from meshkit.diagnosis.trace.engine.cause import render_page
+    from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
     from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
-    from meshkit.diagnosis.trace.hops import PLAIN_HOPS
     from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
     from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
     from meshkit.mesh.checks import check

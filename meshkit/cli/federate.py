@@ -13,12 +13,7 @@ from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App
-from meshkit.cli.options import (
-    ExecutionOptions,
-    FederationSettings,
-    RolloutOptions,
-    Tags,
-)
+from meshkit.cli.options import ExecutionOptions, FederationSettings, RolloutOptions, Tags
 from meshkit.cli.passphrase import ask_passphrase
 from meshkit.report import formatting
 

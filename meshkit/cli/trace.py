@@ -17,8 +17,8 @@ from meshkit.cli.command import App, Command
 from meshkit.cli.options import ExistingFederation, Yes
 
 if TYPE_CHECKING:
+    from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.diagnosis.trace.plain.arguments import TraceOptions
-    from meshkit.diagnosis.trace.result import Diagnosis
 
 app = App()
 

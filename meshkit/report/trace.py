@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import Any
 
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult
 from meshkit.report.formatting import format_duration
 
 SIGNS = (

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from meshkit.diagnosis.health.doctor import create_route
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.config_entries import Intention
 from meshkit.mesh.federation.config_entries import service_intentions
 from meshkit.mesh.federation.context import Context, find_datacenter

@@ -19,14 +19,14 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.health.exposures import CHECKS as EXPOSURE_CHECKS
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
 from meshkit.diagnosis.trace.common.consul_values import Rule
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
 from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.result import PathService
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import proxy_status
 from meshkit.services.expose.planning.configs import get_identity

@@ -53,7 +53,7 @@ DOCUMENTS = {
     "render": "cli/render.py",
     "rotate": "cli/rotate.py",
     "status": "report/status.py",
-    "trace": "report/trace.py diagnosis/trace/result.py:HopResult",
+    "trace": "report/trace.py diagnosis/trace/engine/result.py:HopResult",
     "traffic": "report/traffic.py",
     "upgrade": "report/upgrade.py",
     "/api/overview": "ui/overview.py:as_json report/status.py:problem_as_json",

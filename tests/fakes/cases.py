@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fakes.changes import Change
 from fakes.evidence import FAR, healthy
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster

@@ -9,8 +9,8 @@ from typing import Any
 
 from fakes.clock import START
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, HealthCheck, Instance, Rule, Upstream
-from meshkit.diagnosis.trace.evidence import Pod
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.common.evidence import Pod
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView, Evidence, Measurement, PathEnd, TaggedRequest
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy, ProxyCertificate

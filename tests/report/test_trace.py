@@ -12,8 +12,8 @@ from fakes import changes
 from fakes import evidence as seen
 from fakes.evidence import CRITICAL, healthy
 from meshkit.diagnosis.trace.common.consul_values import Rule
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.report import trace
 from meshkit.report.html.trace import as_html
 from report.html.structure import Structure

@@ -21,8 +21,8 @@ from meshkit.base.model.federation_state import (
 )
 from meshkit.diagnosis.health.paths import AgentResults, evaluate_paths
 from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, Intention
 from meshkit.mesh.consul.names import CA, SERVER_CERT, probe_service
 from meshkit.probes.evaluation.layers import LAYERS

@@ -1,11 +1,7 @@
 """Cause faults that only a trace finds, because the proxies can't see them."""
 
 from expose.apps import CALLING
-from verdict.breaking.base import (
-    add,
-    denied,
-    with_port,
-)
+from verdict.breaking.base import add, denied, with_port
 from verdict.shop import PORTS
 
 CALLER_FAULTS = {}

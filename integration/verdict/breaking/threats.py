@@ -3,15 +3,7 @@
 import base64
 
 from expose.apps import CALLING, SERVING
-from verdict.breaking.base import (
-    PROXY,
-    REPAIR,
-    TASK,
-    add,
-    changed,
-    with_config,
-    with_port,
-)
+from verdict.breaking.base import PROXY, REPAIR, TASK, add, changed, with_config, with_port
 from verdict.shop import PORTS
 
 THREATS = {}

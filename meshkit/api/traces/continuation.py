@@ -12,7 +12,8 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
 from meshkit.base.process import hints
 from meshkit.clusters.backends.base.kube import Kube
-from meshkit.diagnosis.trace.cause import fill_placeholders
+from meshkit.diagnosis.trace.engine.cause import fill_placeholders
+from meshkit.diagnosis.trace.engine.result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed import continuation
 from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
 from meshkit.diagnosis.trace.exposed.collect import exports, imports
@@ -20,7 +21,6 @@ from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS, find_impo
 from meshkit.diagnosis.trace.exposed.continuation import Handover
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
-from meshkit.diagnosis.trace.result import Diagnosis, PathService
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import lookup

@@ -11,18 +11,16 @@ from meshkit.api.traces.paths import ExposurePath, SidecarPath
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.diagnosis.trace.arguments.readings import Arguments
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.collect import ports
 from meshkit.diagnosis.trace.exposed.collect.gather import trace_ports
 from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect import gather
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
-from meshkit.diagnosis.trace.plain.arguments import (
-    TraceOptions,
-)
-from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_directory import State

@@ -9,7 +9,7 @@ from pathlib import Path
 from meshkit.api.arguments import as_texts
 from meshkit.base.errors import UsageError
 from meshkit.base.files import inputs
-from meshkit.diagnosis.trace.headers import MAX_BYTES, Headers, parse_headers
+from meshkit.diagnosis.trace.common.headers import MAX_BYTES, Headers, parse_headers
 
 
 def read_headers(given: Mapping[str, str] | Sequence[str]) -> Headers:

@@ -5,14 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from meshkit.clusters.backends.base.kube import Kube
+from meshkit.diagnosis.trace.engine.result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed.collect import imports
 from meshkit.diagnosis.trace.exposed.names import parse_host
-from meshkit.diagnosis.trace.plain.arguments import (
-    ObjectName,
-    Target,
-)
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.collect.backends import CLUSTER_NAME
-from meshkit.diagnosis.trace.result import Diagnosis, PathService
 
 
 def find_by_name(clusters: Mapping[str, Kube], source: ObjectName, target: Target | ObjectName) -> PathService | None:

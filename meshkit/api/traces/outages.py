@@ -12,7 +12,7 @@ from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader, outage_records
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK

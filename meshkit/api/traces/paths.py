@@ -7,11 +7,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from meshkit.clusters.cluster import PlainCluster
-from meshkit.diagnosis.trace.hops import ServicePath
-from meshkit.diagnosis.trace.plain.arguments import (
-    ObjectName,
-    Target,
-)
+from meshkit.diagnosis.trace.engine.hops import ServicePath
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.exposed.evidence import ExposedPath

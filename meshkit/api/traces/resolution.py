@@ -14,10 +14,7 @@ from meshkit.base.process import invocation
 from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.diagnosis.trace.arguments.readings import Arguments
-from meshkit.diagnosis.trace.plain.arguments import (
-    ObjectName,
-    TraceOptions,
-)
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, TraceOptions
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import lookup
 from meshkit.mesh.federation.desired.discover import IncompleteSearchError

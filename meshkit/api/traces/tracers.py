@@ -7,14 +7,10 @@ from meshkit.api.traces.paths import ExposurePath, PlainPath, SidecarPath, Trace
 from meshkit.api.traces.short_names import is_context
 from meshkit.clusters import clients
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
-from meshkit.diagnosis.trace.plain.arguments import (
-    ObjectName,
-    Target,
-    TraceOptions,
-)
+from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
 from meshkit.diagnosis.trace.plain.collect.pod_target import read_pod_target
 from meshkit.diagnosis.trace.plain.collect.tracer import Tracer
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 

@@ -17,18 +17,18 @@ from meshkit.diagnosis.health.catalog import select_checks
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace import issues
-from meshkit.diagnosis.trace.evidence import DataSource, describe_errors
+from meshkit.diagnosis.trace.common.evidence import DataSource, describe_errors
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, follow_up_issues
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.issues import Checked, DoctorReport
 from meshkit.diagnosis.trace.mesh.collect import registered, tokens
 from meshkit.diagnosis.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
 from meshkit.diagnosis.trace.mesh.collect.registered import Examined
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.context import Context
 

@@ -11,14 +11,7 @@ from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import OK, REASONS
 from meshkit.probes.series import Series
-from meshkit.report.formatting import (
-    NOTHING,
-    count,
-    format_duration,
-    format_error,
-    format_interval,
-    format_share,
-)
+from meshkit.report.formatting import NOTHING, count, format_duration, format_error, format_interval, format_share
 from meshkit.report.html.components import sign
 from meshkit.report.html.distribution import distribution
 from meshkit.report.html.layers import layers

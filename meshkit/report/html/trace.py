@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult
 from meshkit.report.formatting import format_duration
 from meshkit.report.html.components import badge, bullets, finding, findings, section, sign
 from meshkit.report.html.markup import Markup, tag

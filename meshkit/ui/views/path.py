@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Iterator, Mapping
 
 from meshkit.diagnosis.health.paths import Path
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS

@@ -10,8 +10,8 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import Place
 from meshkit.diagnosis.trace.arguments.plain_forms import ShortName
 from meshkit.diagnosis.trace.arguments.readings import parse_arguments
+from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.exposed.names import Origin
-from meshkit.diagnosis.trace.hops import ServiceRef
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 

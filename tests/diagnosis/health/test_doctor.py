@@ -9,7 +9,7 @@ import pytest
 from fakes.shop import Shop
 from meshkit.base.errors import ForbiddenError
 from meshkit.diagnosis.health.doctor import examine
-from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.issues import DoctorReport
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.follow_ups.table import STEPS

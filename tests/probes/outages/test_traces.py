@@ -4,7 +4,7 @@ import pytest
 
 from meshkit.api.traces import outages
 from meshkit.base.errors import ForbiddenError, UnreachableError
-from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.probes.control import agent_reader
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 from probes.outages.simulation import START, Fault, Simulation, target

@@ -11,10 +11,10 @@ from fakes import evidence as seen
 from fakes.evidence import healthy
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.support.document import Bundle, File, UnavailableItem
-from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.issues import DoctorReport, merge_issues
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.report.html.probes import as_html as probes_as_html
 from meshkit.report.html.support import create_index

@@ -13,13 +13,9 @@ from typing import TypeVar
 from meshkit.base.errors import UsageError
 from meshkit.diagnosis.trace.arguments import federated_forms, plain_forms
 from meshkit.diagnosis.trace.arguments.plain_forms import ShortName
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.exposed.names import ExposedName, Host, Origin, parse_host
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
-from meshkit.diagnosis.trace.plain.arguments import (
-    ObjectName,
-    Target,
-    create_destination_error,
-)
+from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, create_destination_error
 
 T = TypeVar("T")
 

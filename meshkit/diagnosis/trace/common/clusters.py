@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.nodes import LostNode, describe_lost
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Cause, Rank
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE
+from meshkit.diagnosis.trace.engine.cause import Cause, Rank
+from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
 
 
 @dataclass(frozen=True)

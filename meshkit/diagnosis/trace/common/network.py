@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S, is_lossy
-from meshkit.diagnosis.trace.cause import Cause
+from meshkit.diagnosis.trace.engine.cause import Cause
 
 
 @dataclass(frozen=True)

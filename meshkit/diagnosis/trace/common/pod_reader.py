@@ -6,7 +6,7 @@ from meshkit.base.kubernetes import get_condition, get_value, is_ready
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.clusters.lost_pods import get_lost_node
 from meshkit.clusters.pods import find_unready_containers
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.mesh.consul import envoy
 
 

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from meshkit.base.model.problems import Hop
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, PathService
 from meshkit.diagnosis.trace.exposed.causes.access import CAUSES, CONTINUES
 from meshkit.diagnosis.trace.exposed.causes.route import NOT_EXPOSED
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult, PathService
 from meshkit.services.expose.pod.names import PROXY
 
 BEFORE: frozenset[Hop] = frozenset({"source pod", "dns", "egress policy", "network", "load balancer", "ingress policy"})

@@ -7,15 +7,15 @@ from dataclasses import replace
 
 from meshkit.base.model.problems import BREAKING, Hop
 from meshkit.base.protocols.catalog import TITLES
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.evidence import describe_errors
+from meshkit.diagnosis.trace.common.evidence import describe_errors
+from meshkit.diagnosis.trace.common.path_restarts import describe_restarts
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
+from meshkit.diagnosis.trace.engine.path_kind import count_only
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 from meshkit.diagnosis.trace.exposed.causes.degradation import list_path_restarts
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NETWORK, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH, find_causes
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS, PATH, order
-from meshkit.diagnosis.trace.path_kind import count_only
-from meshkit.diagnosis.trace.path_restarts import describe_restarts
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult, HopVerdict, Tested, Verdict
 from meshkit.services.expose.pod.names import UNREACHABLE
 
 WORST_FIRST: tuple[Verdict, ...] = ("broken", "unknown", "degraded", "healthy")

@@ -15,9 +15,9 @@ from meshkit.base.model.problems import Hop
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.diagnosis.trace.common.consul_values import Instance
-from meshkit.diagnosis.trace.evidence import SERVER_ERROR, DataSource, Pod
-from meshkit.diagnosis.trace.pod_traits import describe_shared
-from meshkit.diagnosis.trace.result import Diagnosis
+from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR, DataSource, Pod
+from meshkit.diagnosis.trace.common.pod_traits import describe_shared
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import REFUSAL
 from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, ProxyStatus

@@ -6,12 +6,12 @@ import shlex
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.problems import Hop, Problem
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, Finding
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
+from meshkit.diagnosis.trace.engine.hops import PATH
+from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, federation
 from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
-from meshkit.diagnosis.trace.hops import PATH
-from meshkit.diagnosis.trace.path_kind import Location, PathKind
 from meshkit.services.expose.planning.configs import get_identity
 
 

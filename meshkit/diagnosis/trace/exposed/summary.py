@@ -9,8 +9,8 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import MOST_SEVERE_FIRST
 from meshkit.base.process import hints
 from meshkit.diagnosis.trace import issues
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.evidence import describe_errors
+from meshkit.diagnosis.trace.common.evidence import describe_errors
+from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.exposed.causes.proxies import NAMESPACE_DELETED
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import find_causes

@@ -9,9 +9,9 @@ from typing import TypeVar
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.issues import Issue
-from meshkit.diagnosis.trace.result import Diagnosis
 
 TIMEOUT_S = 10.0
 MAX_ISSUES = 20

@@ -9,9 +9,9 @@ from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_containers, get_name
 from meshkit.base.redaction.messages import redact, shorten
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.cause import Conclusion
-from meshkit.diagnosis.trace.log_lines import HIDDEN, PROBLEM
-from meshkit.diagnosis.trace.pod_history import Restart
+from meshkit.diagnosis.trace.common.log_lines import HIDDEN, PROBLEM
+from meshkit.diagnosis.trace.common.pod_history import Restart
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 
 RECENT_MINUTES = 2
 MAX_PODS = 3

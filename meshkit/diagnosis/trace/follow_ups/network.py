@@ -9,8 +9,8 @@ from typing import get_args
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_labels, get_value, kubectl
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, pods
 from meshkit.diagnosis.trace.plain.allowing import create_allowing
 from meshkit.diagnosis.trace.plain.causes.policies import detect_denial

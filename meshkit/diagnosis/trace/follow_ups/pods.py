@@ -10,12 +10,12 @@ from meshkit.base.kubernetes import get_condition, get_containers, get_name, get
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.pod_problems import PLAIN_PODS, find_problem, get_container_statuses, read_events
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common.cpu_periods import READ_COUNTERS, parse_periods
+from meshkit.diagnosis.trace.common.path_restarts import create_memory_fix
+from meshkit.diagnosis.trace.common.pod_history import Restart, list_restarts
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs
-from meshkit.diagnosis.trace.path_restarts import create_memory_fix
-from meshkit.diagnosis.trace.pod_history import Restart, list_restarts
 
 JUST_NOW = timedelta(minutes=1)
 """The age up to which an exit explains a failure, although the container runs again."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.common.consul_values import Instance, Upstream
-from meshkit.diagnosis.trace.hops import ServicePath
+from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement, PathEnd
 from meshkit.mesh.consul.envoy_proxy import Proxy

@@ -12,16 +12,16 @@ from functools import partial
 
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Severity
 from meshkit.base.protocols.catalog import TITLES
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.evidence import describe_errors
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS, PATH, order
+from meshkit.diagnosis.trace.common.evidence import describe_errors
+from meshkit.diagnosis.trace.common.path_restarts import describe_restarts
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, Tested, Verdict
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, responder
 from meshkit.diagnosis.trace.mesh.causes import history
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
-from meshkit.diagnosis.trace.path_restarts import describe_restarts
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult, Tested, Verdict
 
 
 def diagnose(evidence: Evidence) -> Diagnosis:

@@ -14,8 +14,8 @@ from typing import Any, Literal
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.nodes import LostNode
 from meshkit.diagnosis.trace.common.consul_values import Chain, HealthCheck, Instance, Rule
-from meshkit.diagnosis.trace.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
-from meshkit.diagnosis.trace.hops import ServicePath
+from meshkit.diagnosis.trace.common.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
+from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import measurement_keys, responder
 from meshkit.diagnosis.trace.mesh.token_check import TokenCheck
 from meshkit.mesh.consul.envoy_proxy import Proxy

@@ -6,11 +6,11 @@ import shlex
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, SERVER_LOGS
-from meshkit.diagnosis.trace.hops import PATH
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, SERVER_LOGS
+from meshkit.diagnosis.trace.engine.hops import PATH
+from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
-from meshkit.diagnosis.trace.path_kind import Location, PathKind
 
 
 def is_at_source(evidence: Evidence, datacenter: str, hop: Hop) -> bool:

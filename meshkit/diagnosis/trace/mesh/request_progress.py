@@ -6,7 +6,7 @@ import re
 
 from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget
-from meshkit.diagnosis.trace.hops import ServiceRef
+from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster, Proxy

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from meshkit.base.model.problems import Hop
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
+from meshkit.diagnosis.trace.common.pod_history import Restart
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, PolicyCheck
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
-from meshkit.diagnosis.trace.pod_history import Restart
 
 
 class PathRestart(NamedTuple):

@@ -7,8 +7,9 @@ from dataclasses import replace
 from http import HTTPStatus
 
 from meshkit.base.model.problems import BREAKING
-from meshkit.diagnosis.trace.cause import Finding
-from meshkit.diagnosis.trace.path_kind import count_only
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.path_kind import count_only
+from meshkit.diagnosis.trace.engine.result import Diagnosis, Verdict
 from meshkit.diagnosis.trace.plain.candidates import list_candidates
 from meshkit.diagnosis.trace.plain.causes import tls
 from meshkit.diagnosis.trace.plain.causes.differences import list_differences
@@ -16,7 +17,6 @@ from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH, find_causes
 from meshkit.diagnosis.trace.plain.hop_results import mark_hops
 from meshkit.diagnosis.trace.plain.measurements import summarize
-from meshkit.diagnosis.trace.result import Diagnosis, Verdict
 
 CERTIFICATE_CODES = frozenset(cause.code for cause in tls.CERTIFICATES)
 

@@ -9,6 +9,7 @@ from http import HTTPStatus
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
 from meshkit.base.protocols.catalog import RISKS
 from meshkit.base.protocols.urls import OVER_UDP, SCHEMES
+from meshkit.diagnosis.trace.engine.result import Tested
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Inside, Variation
 from meshkit.diagnosis.trace.plain.path import Backend, Leg
 from meshkit.diagnosis.trace.plain.pod.messages import (
@@ -24,7 +25,6 @@ from meshkit.diagnosis.trace.plain.record import PathRecord
 from meshkit.diagnosis.trace.plain.request_headers import hide_values
 from meshkit.diagnosis.trace.plain.sidecars import find_mesh
 from meshkit.diagnosis.trace.plain.watch_log import Phase
-from meshkit.diagnosis.trace.result import Tested
 
 UPSTREAM_ERRORS = (HTTPStatus.BAD_GATEWAY, HTTPStatus.GATEWAY_TIMEOUT)
 GATEWAY_ERRORS = (*UPSTREAM_ERRORS, HTTPStatus.SERVICE_UNAVAILABLE)

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.problems import Hop, Problem
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
-from meshkit.diagnosis.trace.hops import PLAIN_HOPS
-from meshkit.diagnosis.trace.path_kind import Location, PathKind
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
+from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation

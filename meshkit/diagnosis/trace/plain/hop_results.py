@@ -8,14 +8,14 @@ from statistics import median
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Hop
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.result import HopResult, HopVerdict, Verdict
 from meshkit.diagnosis.trace.plain.causes.dns import describe_lookup
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH
 from meshkit.diagnosis.trace.plain.measurements import summarize, summarize_counts
 from meshkit.diagnosis.trace.plain.path import Backend, PolicyCheck
 from meshkit.diagnosis.trace.plain.sidecars import find_mesh
-from meshkit.diagnosis.trace.result import HopResult, HopVerdict, Verdict
 
 WAYS = {"ephemeral": "an ephemeral container in", "stand-in": "a stand-in for", "objects": "only the objects of"}
 

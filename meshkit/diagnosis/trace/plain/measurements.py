@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Literal, NamedTuple
 
+from meshkit.diagnosis.trace.common.sockets import Sockets
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt
-from meshkit.diagnosis.trace.sockets import Sockets
 
 MIN_SAMPLES = 3
 """How often a delay or a loss must occur before it counts."""

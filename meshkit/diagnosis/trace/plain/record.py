@@ -7,7 +7,8 @@ from dataclasses import dataclass, field
 
 from meshkit.base.kubernetes import Manifest
 from meshkit.base.protocols.headers import Fields
-from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.engine.cause import Conclusion
+from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.plain.arguments import Target, TraceOptions, Via
 from meshkit.diagnosis.trace.plain.authorization import Authorization
 from meshkit.diagnosis.trace.plain.circumstances import Forwarding, PathRestart, ReplicaSet, Throttling, Upstream
@@ -15,7 +16,6 @@ from meshkit.diagnosis.trace.plain.measurements import Inside, NameServer, Origi
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg, Route
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup, Plateau, Request
 from meshkit.diagnosis.trace.plain.watch_log import WatchLog
-from meshkit.diagnosis.trace.result import PathService
 
 
 @dataclass

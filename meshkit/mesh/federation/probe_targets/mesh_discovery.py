@@ -19,10 +19,7 @@ from meshkit.mesh.consul import gateway
 from meshkit.mesh.consul.names import GATEWAY_SERVICE
 from meshkit.mesh.federation import consul_access
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control.regions import (
-    detect_region,
-    get_min_rtts,
-)
+from meshkit.probes.control.regions import detect_region, get_min_rtts
 
 T = TypeVar("T")
 Address = tuple[str, int]

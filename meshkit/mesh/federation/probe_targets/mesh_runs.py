@@ -16,13 +16,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.mesh_request import Pair
 from meshkit.mesh.federation.probe_targets.targets import MeshPlan
 from meshkit.probes.control.run_reports import create_report
-from meshkit.probes.control.runs import (
-    OnWindows,
-    RunLength,
-    collect_windows,
-    get_expectations,
-    report_interruption,
-)
+from meshkit.probes.control.runs import OnWindows, RunLength, collect_windows, get_expectations, report_interruption
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import PATH, PLAIN_HOPS
+from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, PathService
 from meshkit.diagnosis.trace.exposed.continuation import Handover, join, stop_at_import
-from meshkit.diagnosis.trace.hops import PATH, PLAIN_HOPS
-from meshkit.diagnosis.trace.result import Diagnosis, HopResult, PathService
 
 HANDOVER = Handover(PathService("aks", "web", "api", 80), "eks/shop", "read the log in eks")
 PROXY_LOG = "read the application's log: kubectl --context aks -n web logs meshkit-proxy-1"

@@ -16,7 +16,7 @@ from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
 from meshkit.base.model.nodes import LostNode
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget, Rule
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement

@@ -9,7 +9,7 @@ from fakes import evidence as seen
 from fakes.cases import NO_ENDPOINT
 from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.follow_ups import logs, pods
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose

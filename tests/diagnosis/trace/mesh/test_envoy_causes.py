@@ -26,7 +26,7 @@ from fakes.cases_envoy import (
 )
 from fakes.changes import Change
 from fakes.evidence import FAR, healthy
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.mesh import settings
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Measurement

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from fakes.failover import AKS, EKS, WITHOUT_NUMBERS, answered_by
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 

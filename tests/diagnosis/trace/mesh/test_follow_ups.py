@@ -10,7 +10,7 @@ from fakes import evidence as seen
 from fakes.loopback import FileContent
 from fakes.restarted_pods import create_restarted
 from meshkit.base.errors import ForbiddenError
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed
 from meshkit.diagnosis.trace.follow_ups import logs, pods

@@ -14,14 +14,14 @@ from fakes.cases import DEAD, HEAVY, NO_REPLY
 from fakes.evidence import FAR, TIMEOUT, healthy
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget, HealthCheck
-from meshkit.diagnosis.trace.evidence import DataSource
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import control_plane
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import CONSUL, Evidence, Measurement
 from meshkit.diagnosis.trace.mesh.findings import MESH_PATH
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.envoy_proxy import EnvoyCluster
 
 

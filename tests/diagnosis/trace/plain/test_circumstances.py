@@ -10,6 +10,7 @@ import pytest
 from fakes.plain_evidence import BACKEND, DROPPED, ENDPOINTS, GOOD, NOW, POD, SERVICE, create, create_pod
 from meshkit.base.protocols.mongodb import PRIMARY
 from meshkit.base.protocols.urls import MongoOptions
+from meshkit.diagnosis.trace.common.pod_history import list_restarts
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.circumstances import Forwarding, PathRestart, ReplicaSet, Upstream
 from meshkit.diagnosis.trace.plain.collect.keepalive import parse_idle_limit
@@ -18,7 +19,6 @@ from meshkit.diagnosis.trace.plain.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.measurements import Origin
 from meshkit.diagnosis.trace.plain.path import Endpoint, Leg, Route
 from meshkit.diagnosis.trace.plain.pod.messages import NXDOMAIN, TIMEOUT, Lookup
-from meshkit.diagnosis.trace.pod_history import list_restarts
 from meshkit.report.trace import describe_verdict
 
 COREFILE = """\

@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from meshkit.diagnosis.trace.cause import render_page
-from meshkit.diagnosis.trace.hops import PLAIN_HOPS
+from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets
+from meshkit.diagnosis.trace.engine.cause import render_page
+from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_exit
@@ -28,7 +29,6 @@ from meshkit.diagnosis.trace.plain.pod.messages import (
     Lookup,
 )
 from meshkit.diagnosis.trace.plain.sidecars import choose_user
-from meshkit.diagnosis.trace.sockets import Sockets, parse_sockets
 
 POD = {
     "metadata": {"name": "web", "namespace": "shop"},

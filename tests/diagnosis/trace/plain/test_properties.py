@@ -8,6 +8,7 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from meshkit.diagnosis.trace.common.sockets import Sockets
 from meshkit.diagnosis.trace.plain.arguments import Target
 from meshkit.diagnosis.trace.plain.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
@@ -15,7 +16,6 @@ from meshkit.diagnosis.trace.plain.measurements import Inside, Origin
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, Route
 from meshkit.diagnosis.trace.plain.pod import messages
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
-from meshkit.diagnosis.trace.sockets import Sockets
 from meshkit.report import trace as report
 
 POD = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.pod.names import NO_KEYS

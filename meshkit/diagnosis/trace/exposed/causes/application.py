@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.shared_exposure import is_controller
-from meshkit.diagnosis.trace.cause import Causes
-from meshkit.diagnosis.trace.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS, LOGS
 from meshkit.diagnosis.trace.exposed.causes.route import HEAL
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence

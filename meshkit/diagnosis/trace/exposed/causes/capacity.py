@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.config import proxy_settings
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.pod.names import CLOSED, MEMORY
 

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Iterator
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes, Finding
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.common.path_restarts import MEMORY_KILL, PathRestart
+from meshkit.diagnosis.trace.common.pod_history import list_restarts
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
-from meshkit.diagnosis.trace.path_restarts import MEMORY_KILL, PathRestart
-from meshkit.diagnosis.trace.pod_history import list_restarts
 
 SLOW = "exposure_slow"
 OOM_KILL = "exposure_oom_kill"

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from meshkit.base.errors import UnreachableError
 from meshkit.base.model.nodes import merge_lost
-from meshkit.diagnosis.trace.cause import Causes, Finding
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, NODE_LOST, LostNodes, UnreachableCluster
+from meshkit.diagnosis.trace.common.path_restarts import MEMORY_KILL
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
+from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE, GATEWAY_HOPS
-from meshkit.diagnosis.trace.path_restarts import MEMORY_KILL
 
 ONLY_PROBES = frozenset({"gateway_unknown_service", "sni_unknown", "gateway_wrong_inside_address"})
 """Causes at the gateways that can break the path between the mesh probes without affecting exposures."""

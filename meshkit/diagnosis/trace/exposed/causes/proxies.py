@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_condition, get_value
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.renewal import (
     describe_time_left,
     is_broken_by_expiry,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
 from meshkit.services.expose.pod import task_errors
 from meshkit.services.expose.pod.names import UNREACHABLE

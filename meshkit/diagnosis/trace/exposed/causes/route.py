@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.symptoms import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION

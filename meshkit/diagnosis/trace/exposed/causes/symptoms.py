@@ -5,8 +5,8 @@ from __future__ import annotations
 from meshkit.base.model.problems import BREAKING, Problem, Problems
 from meshkit.base.model.shared_exposure import is_controller
 from meshkit.base.model.thresholds import is_lossy
-from meshkit.diagnosis.trace.cause import Causes, Finding
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, NODE_LOST
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.exposed.causes.federation import list_probed
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence

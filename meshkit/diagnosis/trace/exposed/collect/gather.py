@@ -8,7 +8,9 @@ from functools import partial
 
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed import egress
 from meshkit.diagnosis.trace.exposed.causes.route import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptoms import NO_RESPONSE
@@ -23,12 +25,10 @@ from meshkit.diagnosis.trace.exposed.collect.survey import (
 )
 from meshkit.diagnosis.trace.exposed.evidence import NETWORK, REQUEST, ExposedEvidence, ExposedPath
 from meshkit.diagnosis.trace.exposed.findings import find_causes
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.diagnosis.trace.mesh.measurement_keys import BOTH_DIRECTIONS, FORWARD
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.names import READY

@@ -9,7 +9,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Kube, Ref
 from meshkit.clusters.protected_objects import is_managed
-from meshkit.diagnosis.trace.result import PathService
+from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
 from meshkit.services.expose.pod.view import Import

@@ -21,8 +21,8 @@ from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.lost_pods import list_lost_nodes
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
-from meshkit.diagnosis.trace.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss

@@ -9,13 +9,13 @@ from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import Exposure, Place, split_all
 from meshkit.base.model.federation import Federation
 from meshkit.clusters.concurrent_calls import call_all
+from meshkit.diagnosis.trace.engine.hops import ServicePath
+from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.exposed.collect import exports
 from meshkit.diagnosis.trace.exposed.collect.exports import ExportName
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.exposed.names import ExposedName, Origin
-from meshkit.diagnosis.trace.hops import ServicePath
 from meshkit.diagnosis.trace.mesh.collect.gather import READ_END_S
-from meshkit.diagnosis.trace.result import PathService
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.expose import members
 

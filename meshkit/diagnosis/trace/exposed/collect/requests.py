@@ -10,9 +10,9 @@ from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
 from meshkit.base.protocols.headers import override
 from meshkit.clusters.programs.program import Program
+from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, ExposedPath, Proxies, has_failed
-from meshkit.diagnosis.trace.headers import Headers
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, encode_path
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status

@@ -8,7 +8,7 @@ from typing import Any
 
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
 
 STEP_S = 40.0

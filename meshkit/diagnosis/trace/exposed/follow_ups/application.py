@@ -8,8 +8,8 @@ import ssl
 from contextlib import suppress
 
 from meshkit.base.kubernetes import get_labels, get_name, get_value, is_ready, kubectl
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
 from meshkit.diagnosis.trace.mesh.collect.clusters import read_sockets

@@ -7,7 +7,7 @@ from dataclasses import replace
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, is_ready, kubectl
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.cause import Conclusion, fill_placeholders
+from meshkit.diagnosis.trace.engine.cause import Conclusion, fill_placeholders
 from meshkit.diagnosis.trace.exposed.causes.proxies import LOGS
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.findings import find_causes

@@ -6,16 +6,16 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.pod_traits import describe_shared
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.exposed.causes.route import REPAIR_ZONE
 from meshkit.diagnosis.trace.exposed.collect import namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
-from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
 from meshkit.services.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
 from meshkit.services.expose.proxy_names import POD_LABELS

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.cause import AT_DESTINATION, Finding
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, Proxies
 from meshkit.mesh.federation.context import Context
 

@@ -6,7 +6,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.collect.gather import read_pods
 from meshkit.diagnosis.trace.exposed.diagnosis import diagnose_ports
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
@@ -15,7 +16,6 @@ from meshkit.diagnosis.trace.exposed.follow_ups import application, limits, prox
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import logs, network, pods
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod.names import PROXY
 from meshkit.services.expose.proxy_names import SELECTOR

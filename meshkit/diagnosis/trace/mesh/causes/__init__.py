@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Cause
+from meshkit.diagnosis.trace.engine.cause import Cause
 from meshkit.diagnosis.trace.mesh.causes import (
     clocks,
     config_entries,

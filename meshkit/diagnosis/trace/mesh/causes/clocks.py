@@ -8,7 +8,7 @@ from statistics import median
 
 from meshkit.base.model.clocks import is_skewed
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy_proxy import ProxyCertificate

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes, Finding
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.mesh import measurement_keys, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.config_entries import INTENTIONS

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, UnreachableCluster
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
 
 CAUSES = Causes[Evidence]("control plane")

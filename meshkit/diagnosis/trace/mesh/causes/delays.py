@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes, Rank
+from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
 
-from meshkit.diagnosis.trace.cause import Causes
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.common.path_restarts import MEMORY_KILL, PathRestart
+from meshkit.diagnosis.trace.common.pod_history import list_restarts
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.components import list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
-from meshkit.diagnosis.trace.path_restarts import MEMORY_KILL, PathRestart
-from meshkit.diagnosis.trace.pod_history import list_restarts
 from meshkit.mesh.consul.envoy import CONTAINERS
 
 CAUSES = Causes[Evidence]("service")

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.catalog import PERMISSIONS
 from meshkit.diagnosis.trace.common.consul_values import Rule
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import request_progress
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import tokens
 from meshkit.diagnosis.trace.mesh.evidence import Evidence

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.common.clusters import NODE_LOST
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.model.thresholds import HEAVY_LOSS, is_lossy
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.causes import gateways
 from meshkit.diagnosis.trace.mesh.causes.lost_pods import is_sent_to_lost_node

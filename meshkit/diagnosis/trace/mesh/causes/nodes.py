@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from functools import partial
 
 from meshkit.base.model.problems import Hop
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.clusters import NODE_LOST, LostNodes
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE
+from meshkit.diagnosis.trace.engine.cause import Causes
+from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 

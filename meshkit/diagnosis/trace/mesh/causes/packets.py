@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import gateways
 from meshkit.diagnosis.trace.mesh.causes.lost_pods import is_sent_to_lost_node

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes, Rank
+from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.mesh import components, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.settings import CONNECT_TIMEOUT

@@ -5,8 +5,8 @@ from __future__ import annotations
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes
-from meshkit.diagnosis.trace.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, responder, timeouts
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.envoy import ADMIN_PORT

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshkit.base.errors import DeadlineError
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.consul_values import Instance
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.components import envoys, find_failed, list_sidecars
 from meshkit.diagnosis.trace.mesh.evidence import DESTINATION_POD, SOURCE_POD, ConsulView, Evidence

@@ -6,7 +6,7 @@ A timeout also expires if a later hop is broken or the service hangs. Then that 
 from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys, timeouts
 from meshkit.diagnosis.trace.mesh.causes import service
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, Measurement

@@ -7,7 +7,7 @@ the proxy shows the effect, and otherwise a warning.
 from __future__ import annotations
 
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.token_check import DNS, REPLICATION, Need, TokenCheck

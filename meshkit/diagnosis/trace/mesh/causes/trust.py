@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.causes import clocks
 from meshkit.diagnosis.trace.mesh.components import list_sidecars

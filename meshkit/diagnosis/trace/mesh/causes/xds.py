@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.redaction.messages import shorten
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.names import service_sni

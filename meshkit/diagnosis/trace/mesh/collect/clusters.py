@@ -12,10 +12,10 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes, was_ready
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd
-from meshkit.diagnosis.trace.sockets import Sockets, parse_sockets
 from meshkit.mesh.consul import gateway, names
 from meshkit.mesh.consul.names import GATEWAY, GATEWAY_SELECTOR, GATEWAY_SERVICE
 from meshkit.mesh.federation import node_loss

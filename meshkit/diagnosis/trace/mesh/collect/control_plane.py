@@ -17,8 +17,8 @@ from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, Instance, Rule
-from meshkit.diagnosis.trace.evidence import DataSource
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import settings
 from meshkit.diagnosis.trace.mesh.evidence import FEDERATION_STATES, GATEWAYS, LEADER, ConsulView, Entries, PathEnd
 from meshkit.mesh.consul import acl, config_entries

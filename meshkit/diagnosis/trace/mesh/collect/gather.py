@@ -16,9 +16,9 @@ from typing import Any, TypeVar
 from meshkit.base.errors import MeshkitError
 from meshkit.base.protocols.catalog import RISKS
 from meshkit.clusters.concurrent_calls import call_all, call_each
-from meshkit.diagnosis.trace.evidence import DataSource, Pod
-from meshkit.diagnosis.trace.headers import Headers
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
+from meshkit.diagnosis.trace.common.headers import Headers
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, request_progress
 from meshkit.diagnosis.trace.mesh.collect import clusters, control_plane, measure, nodes, proxies, servers, tokens
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable

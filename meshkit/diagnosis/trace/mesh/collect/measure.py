@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from meshkit.base.errors import MeshkitError
-from meshkit.diagnosis.trace.evidence import DataSource
-from meshkit.diagnosis.trace.hops import ServicePath
+from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Measurement, PathEnd

@@ -7,7 +7,7 @@ from functools import partial
 
 from meshkit.base.model.nodes import merge_lost
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.collect import clusters
 from meshkit.diagnosis.trace.mesh.collect.measure import MAX_INSTANCES
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd

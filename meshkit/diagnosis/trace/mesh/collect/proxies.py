@@ -18,8 +18,8 @@ from meshkit.base.redaction.messages import shorten
 from meshkit.clusters.backends.base.kube import Kube, Reply
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.consul_values import Upstream
-from meshkit.diagnosis.trace.evidence import DataSource, Pod
-from meshkit.diagnosis.trace.headers import Headers
+from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
+from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.mesh.collect import servers
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Ended, TaggedRequest

@@ -8,9 +8,9 @@ from dataclasses import replace
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.diagnosis.trace import issues
-from meshkit.diagnosis.trace.cause import Finding
 from meshkit.diagnosis.trace.common import catalog
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.diagnosis.trace.mesh import components
 from meshkit.diagnosis.trace.mesh.causes import MESH_CAUSES

@@ -11,7 +11,7 @@ from time import monotonic
 from meshkit.base.protocols import blocking, catalog
 from meshkit.base.protocols.steps import Answer, Hello, Inbox
 from meshkit.clusters.backends.base.kube import Kube
-from meshkit.diagnosis.trace.evidence import Pod
+from meshkit.diagnosis.trace.common.evidence import Pod
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd, TaggedRequest
 
 PORTS = {**catalog.GREETING_PORTS, 5432: "postgres", 6379: "redis"}

@@ -11,7 +11,7 @@ from meshkit.base.kubernetes import secret_text
 from meshkit.base.redaction.messages import shorten
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.evidence import DataSource, Pod
+from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.mesh import components, measurement_keys, rights, settings
 from meshkit.diagnosis.trace.mesh.collect.control_plane import Unavailable
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd

@@ -7,8 +7,8 @@ import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common.consul_values import Rule
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.mesh import components, settings
 from meshkit.diagnosis.trace.mesh.evidence import PathEnd
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject

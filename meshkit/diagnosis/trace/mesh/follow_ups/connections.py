@@ -6,14 +6,14 @@ from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.thresholds import SLOW_ROUND_TRIP_S
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.pod_problems import read_events
-from meshkit.diagnosis.trace.cause import Conclusion
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.common.pod_traits import describe_shared
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, network, pods
 from meshkit.diagnosis.trace.mesh import components, measurement_keys
 from meshkit.diagnosis.trace.mesh.collect.clusters import find_pod
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
-from meshkit.diagnosis.trace.pod_traits import describe_shared
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SERVICE
 from meshkit.probes.reasons import MTU_BLACK_HOLE
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_labels, get_value, kubectl
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 
 SERVERS_DOWN = frozenset({"no_leader", "servers_unreachable"})

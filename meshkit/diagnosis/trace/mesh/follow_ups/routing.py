@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import shlex
 
-from meshkit.diagnosis.trace.cause import Conclusion
 from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, settings
 from meshkit.diagnosis.trace.mesh.collect.control_plane import NO_SERVICE
 from meshkit.diagnosis.trace.mesh.follow_ups import configuration, reasons, workloads

@@ -6,10 +6,10 @@ from functools import partial
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.diagnosis.trace.cause import SERVER_LOGS, Conclusion
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.engine.cause import SERVER_LOGS, Conclusion
+from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.follow_ups import logs, network
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE
 from meshkit.diagnosis.trace.mesh import components, settings
 from meshkit.diagnosis.trace.mesh.causes.gateways import list_gateways
 from meshkit.diagnosis.trace.mesh.collect.control_plane import WAN_TIMEOUT_S

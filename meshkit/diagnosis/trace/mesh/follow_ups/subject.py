@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 
 from meshkit.base.model.problems import Hop
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
-from meshkit.diagnosis.trace.evidence import list_manifests
-from meshkit.diagnosis.trace.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.evidence import Evidence, PathEnd
 from meshkit.diagnosis.trace.mesh.findings import is_at_source
 from meshkit.mesh.consul.envoy_proxy import Proxy

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from meshkit.diagnosis.trace.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
@@ -20,7 +21,6 @@ from meshkit.diagnosis.trace.mesh.follow_ups import (
     xds,
 )
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
-from meshkit.diagnosis.trace.result import Diagnosis
 from meshkit.mesh.federation.context import Context
 
 Steps = Sequence[Callable[[Subject], Conclusion | None]]

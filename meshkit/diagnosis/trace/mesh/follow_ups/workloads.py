@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from meshkit.base.kubernetes import get_name, get_value, kubectl
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.cause import Conclusion
-from meshkit.diagnosis.trace.evidence import list_manifests
+from meshkit.diagnosis.trace.common.evidence import list_manifests
+from meshkit.diagnosis.trace.engine.cause import Conclusion
+from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.follow_ups import logs, pods
-from meshkit.diagnosis.trace.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.mesh.collect.clusters import find_pod
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 from meshkit.mesh.consul import envoy

@@ -6,7 +6,7 @@ import re
 from datetime import datetime, timedelta
 
 from meshkit.base.kubernetes import get_condition, get_name
-from meshkit.diagnosis.trace.cause import Conclusion
+from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.follow_ups import logs, network
 from meshkit.diagnosis.trace.mesh.follow_ups import configuration, reasons
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject

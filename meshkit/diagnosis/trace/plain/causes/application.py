@@ -9,7 +9,7 @@ from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import UPSTREAM_ERRORS, PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
 from meshkit.diagnosis.trace.plain.pod.messages import (

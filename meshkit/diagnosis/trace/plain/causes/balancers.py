@@ -6,7 +6,7 @@ from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import format_range, is_in_range, is_private
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S, SLOW_STEP_S, is_lossy
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.application import LOGS, detect_in_application
 from meshkit.diagnosis.trace.plain.causes.endpoints import describe_group

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes, Rank
+from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.causes.endpoints import describe_group, find_failing, find_unreliable, list_others
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Origin

@@ -8,7 +8,7 @@ from dataclasses import replace
 from meshkit.base.kubernetes import Manifest, get_name, is_ready, kubectl
 from meshkit.base.model.federation import is_address
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing
 from meshkit.diagnosis.trace.plain.causes.forwarders import detect_upstream_failing

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.dns import LOGS
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.watch_log import Phase

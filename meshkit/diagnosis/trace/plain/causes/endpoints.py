@@ -6,11 +6,11 @@ import math
 from collections.abc import Mapping, Sequence
 
 from meshkit.base.kubernetes import get_labels
+from meshkit.diagnosis.trace.common.sockets import Sockets
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint
 from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, Attempt
-from meshkit.diagnosis.trace.sockets import Sockets
 
 MAX_CHANCE = 0.01
 WORKLOAD = "of workload"

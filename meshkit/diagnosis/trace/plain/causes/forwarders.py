@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.model.thresholds import SLOW_STEP_S
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.causes.policies import detect_denial
 from meshkit.diagnosis.trace.plain.circumstances import Forwarding

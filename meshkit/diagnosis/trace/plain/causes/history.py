@@ -6,7 +6,7 @@ from datetime import timedelta
 
 from meshkit.base.kubernetes import Manifest, get_name, get_value
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes, Rank
+from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.pod_states import find_server
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart

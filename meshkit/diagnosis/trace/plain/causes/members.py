@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.protocols.mongodb import UNCONFIGURED
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.dns import describe_lookup
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 

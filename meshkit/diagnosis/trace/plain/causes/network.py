@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.model.thresholds import is_lossy
-from meshkit.diagnosis.trace.cause import Causes
 from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import is_private
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_failing, has_overflow
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes.differences import has_worked
 from meshkit.diagnosis.trace.plain.causes.endpoints import has_overflow
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -6,7 +6,9 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import get_containers, get_name, is_ready
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.common.pod_history import OUT_OF_MEMORY
+from meshkit.diagnosis.trace.common.sockets import Sockets
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import (
     REVISION,
@@ -25,8 +27,6 @@ from meshkit.diagnosis.trace.plain.path import Endpoint
 from meshkit.diagnosis.trace.plain.pod.messages import CLOSED, MESH_DENIED, RESET, TIMEOUT
 from meshkit.diagnosis.trace.plain.policies import find_port
 from meshkit.diagnosis.trace.plain.sidecars import find_mesh
-from meshkit.diagnosis.trace.pod_history import OUT_OF_MEMORY
-from meshkit.diagnosis.trace.sockets import Sockets
 
 CAUSES = Causes[PlainEvidence]("destination pod")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes, Rank
+from meshkit.diagnosis.trace.engine.cause import Causes, Rank
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 
 CAUSES = Causes[PlainEvidence]("application")

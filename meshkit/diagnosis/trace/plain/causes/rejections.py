@@ -5,7 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import MIN_SAMPLES, Variation
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt

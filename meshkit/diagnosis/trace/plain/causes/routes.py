@@ -7,7 +7,7 @@ from http import HTTPStatus
 
 from meshkit.base.kubernetes import get_name, kubectl
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.route_guards import NGINX, find_exclusion, find_guards, get_annotations

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from meshkit.base.kubernetes import get_containers, get_labels, get_name
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_empty
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence

@@ -8,7 +8,7 @@ from http import HTTPStatus
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.causes import repairs
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.pod.messages import CLOSED, NO_PORT, REFUSED, RESET

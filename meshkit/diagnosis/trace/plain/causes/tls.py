@@ -13,7 +13,7 @@ from meshkit.base.kubernetes import get_name
 from meshkit.base.model.federation import is_address
 from meshkit.base.model.problems import Hop, Problem, Problems
 from meshkit.base.protocols.urls import SCHEMES
-from meshkit.diagnosis.trace.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
 from meshkit.diagnosis.trace.plain.pod.messages import WANTS_CERTIFICATE, WANTS_TLS

@@ -7,9 +7,9 @@ from datetime import datetime, timedelta
 
 from meshkit.base.kubernetes import Manifest, get_labels, get_name, get_value, is_selected
 from meshkit.clusters.pod_problems import get_container_statuses
+from meshkit.diagnosis.trace.common.pod_history import format_age
 from meshkit.diagnosis.trace.plain.collect.objects import Objects
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.pod_history import format_age
 
 RECENT = timedelta(hours=24)
 MAX_CHANGES = 6

@@ -7,8 +7,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 from meshkit.base.kubernetes import Manifest, get_containers, get_name, get_value, has_condition, is_ready
 from meshkit.clusters.pod_problems import get_container_statuses
-from meshkit.diagnosis.trace.cause import Conclusion
-from meshkit.diagnosis.trace.log_lines import PROBLEM
+from meshkit.diagnosis.trace.common.log_lines import PROBLEM
+from meshkit.diagnosis.trace.engine.cause import Conclusion
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.plain.causes.endpoints import find_deaf, find_failing
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_state, find_server
 from meshkit.diagnosis.trace.plain.causes.route_guards import get_annotations
@@ -20,7 +21,6 @@ from meshkit.diagnosis.trace.plain.collect.workloads import get_controller
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import Route
 from meshkit.diagnosis.trace.plain.sidecars import MESHES, get_application
-from meshkit.diagnosis.trace.result import Diagnosis
 
 LOG_S = 900.0
 MAX_CONCLUSIONS = 3

@@ -8,12 +8,12 @@ from datetime import datetime, timedelta
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, is_ready
 from meshkit.base.model.problems import Hop
 from meshkit.base.redaction.messages import shorten
+from meshkit.diagnosis.trace.common.pod_history import RECENT, Restart, format_age, list_restarts
 from meshkit.diagnosis.trace.plain.causes.pod_states import describe_state
 from meshkit.diagnosis.trace.plain.circumstances import PathRestart
 from meshkit.diagnosis.trace.plain.collect.dns_path import list_dns_pods
 from meshkit.diagnosis.trace.plain.collect.objects import Objects, get_cluster
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.pod_history import RECENT, Restart, format_age, list_restarts
 
 MAX_LINES = 4
 MAX_LENGTH = 300

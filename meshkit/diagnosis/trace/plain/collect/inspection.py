@@ -14,7 +14,7 @@ from meshkit.base.protocols.urls import SCHEMES
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.session import AnySession
-from meshkit.diagnosis.trace import sockets
+from meshkit.diagnosis.trace.common import sockets
 from meshkit.diagnosis.trace.plain.collect import access, containers, negotiation
 from meshkit.diagnosis.trace.plain.collect.agent import hide_secrets
 from meshkit.diagnosis.trace.plain.collect.first_request import create_request

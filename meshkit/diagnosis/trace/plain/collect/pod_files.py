@@ -12,7 +12,7 @@ from meshkit.base.kubernetes import get_name
 from meshkit.base.protocols.headers import Fields
 from meshkit.base.redaction.messages import shorten
 from meshkit.clusters.backends.base.kube import Kube, Manifest
-from meshkit.diagnosis.trace.log_lines import HIDDEN
+from meshkit.diagnosis.trace.common.log_lines import HIDDEN
 from meshkit.diagnosis.trace.plain.request_headers import hide_values
 
 MAX_BYTES = 8 << 20

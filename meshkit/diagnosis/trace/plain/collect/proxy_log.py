@@ -9,7 +9,7 @@ from datetime import datetime
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import Manifest, get_name
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.diagnosis.trace.log_lines import HIDDEN
+from meshkit.diagnosis.trace.common.log_lines import HIDDEN
 from meshkit.diagnosis.trace.plain.arguments import Target, is_in_range
 from meshkit.diagnosis.trace.plain.causes.proxy_errors import CLOSED_EARLY
 from meshkit.diagnosis.trace.plain.circumstances import Upstream

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import Manifest, get_name
+from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.plain.collect.backends import find_service
 from meshkit.diagnosis.trace.plain.collect.objects import Objects
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
-from meshkit.diagnosis.trace.result import PathService
 
 MAX_ALIASES = 8
 

@@ -12,6 +12,7 @@ from meshkit.base.events import Progress
 from meshkit.base.kubernetes import get_name
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.clusters.session import AnySession
+from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.plain import request_headers
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions, encode_path
 from meshkit.diagnosis.trace.plain.collect import (
@@ -47,7 +48,6 @@ from meshkit.diagnosis.trace.plain.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.path import Backend, Leg
 from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, Attempt, Lookup
-from meshkit.diagnosis.trace.result import Diagnosis
 
 # The kubelet lists containers once a second, so the status of a pod shows an exit after a delay.
 EXIT_POLLS = 6

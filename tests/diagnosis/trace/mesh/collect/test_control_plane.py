@@ -10,7 +10,7 @@ from fakes.consul import FakeConsul
 from fakes.shop import Shop
 from meshkit.base.errors import RejectedError, UnreachableError
 from meshkit.diagnosis.trace.common.consul_values import Chain, ChainTarget, Rule
-from meshkit.diagnosis.trace.hops import ServicePath, ServiceRef
+from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.mesh.collect import control_plane
 from meshkit.diagnosis.trace.mesh.evidence import ConsulView
 

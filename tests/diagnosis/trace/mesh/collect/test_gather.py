@@ -24,7 +24,7 @@ from meshkit.clusters.backends import kube_requests
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Ref, Reply
 from meshkit.clusters.backends.kube import KubeClient
-from meshkit.diagnosis.trace.evidence import DataSource
+from meshkit.diagnosis.trace.common.evidence import DataSource
 from meshkit.diagnosis.trace.mesh import measurement_keys
 from meshkit.diagnosis.trace.mesh.collect import gather, measure, proxies, servers
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from meshkit.base.model.problems import Hop, Problem, Problems
-from meshkit.diagnosis.trace.cause import Cause, Rank
-from meshkit.diagnosis.trace.pod_history import Restart
+from meshkit.diagnosis.trace.common.pod_history import Restart
+from meshkit.diagnosis.trace.engine.cause import Cause, Rank
 
 MAX_LINES = 6
 

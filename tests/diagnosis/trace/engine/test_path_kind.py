@@ -5,10 +5,10 @@ from itertools import permutations
 import pytest
 
 from meshkit.base.model.problems import Problem
-from meshkit.diagnosis.trace.cause import Cause, Rank
-from meshkit.diagnosis.trace.hops import PATH
-from meshkit.diagnosis.trace.path_kind import Location, PathKind, count_only
-from meshkit.diagnosis.trace.result import HopResult
+from meshkit.diagnosis.trace.engine.cause import Cause, Rank
+from meshkit.diagnosis.trace.engine.hops import PATH
+from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind, count_only
+from meshkit.diagnosis.trace.engine.result import HopResult
 
 
 def create(code, hop="service", **options):

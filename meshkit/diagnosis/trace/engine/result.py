@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from meshkit.base.model.problems import Hop
-from meshkit.diagnosis.trace.cause import Finding
+from meshkit.diagnosis.trace.engine.cause import Finding
 
 Verdict = Literal["healthy", "degraded", "broken", "unknown"]
 HopVerdict = Literal["passes", "broken", "degraded", "not reached", "unknown"]

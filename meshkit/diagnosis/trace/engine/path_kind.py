@@ -9,8 +9,8 @@ from typing import Generic, NamedTuple
 
 from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop, Problem, Severity
 from meshkit.base.process import hints
-from meshkit.diagnosis.trace.cause import Cause, E, Finding, Rank, fill_placeholders
-from meshkit.diagnosis.trace.result import HopResult
+from meshkit.diagnosis.trace.engine.cause import Cause, E, Finding, Rank, fill_placeholders
+from meshkit.diagnosis.trace.engine.result import HopResult
 
 Weigh = Callable[[Finding], Severity | None]
 """Returns the severity with which a finding counts for the request's result, or None if it can't explain that."""

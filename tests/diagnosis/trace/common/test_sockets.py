@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshkit.diagnosis.trace.sockets import Sockets, parse_sockets
+from meshkit.diagnosis.trace.common.sockets import Sockets, parse_sockets
 
 HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid\n"
 

@@ -12,8 +12,8 @@ from typing import Any, Generic, TypedDict, TypeVar, Unpack
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
 from meshkit.base.process import hints
-from meshkit.diagnosis.trace.families import FAMILIES, find_family
-from meshkit.diagnosis.trace.hops import DESCRIPTIONS
+from meshkit.diagnosis.trace.engine.families import FAMILIES, find_family
+from meshkit.diagnosis.trace.engine.hops import DESCRIPTIONS
 
 E = TypeVar("E")
 H = TypeVar("H")
