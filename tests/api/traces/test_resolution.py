@@ -83,3 +83,17 @@ def test_unknown_datacenter_gets_suggestion(world, name, hint):
     with pytest.raises(UsageError, match=f"federation mesh has no datacenter {name}") as refused:
         federated.resolve(world.context(), parse_arguments(f"{name}/web", "aks/backend"))
     assert refused.value.hint == hint
+
+
+@pytest.mark.parametrize("secret", ["postgres://app:canary@db/shop", "app:canary@db", "db/x?token=canary"])
+def test_errors_about_federated_forms_show_no_password(secret):
+    for texts in (("aks/web", secret), (secret, "aks/web")):
+        with pytest.raises(UsageError) as refused:
+            parse_arguments(*texts).check_federated()
+        assert "canary" not in refused.value.message
+
+
+def test_export_without_port_is_not_taken_for_local_service():
+    with pytest.raises(UsageError, match="needs a port number"):
+        parse_arguments("caller", "db.shop.svc.clusterset.local").get_plain()
+    assert parse_arguments("caller", "db.shop.svc.cluster.local").get_plain()[1] == ShortName("db", namespace="shop")

@@ -27,7 +27,7 @@ def parse_service(text: str) -> ServiceRef:
     datacenter, slash, service = text.partition("/")
     if not datacenter or not slash or not SERVICE_NAME.fullmatch(service):
         raise UsageError(
-            f"invalid service {text!r}: expected DATACENTER/SERVICE, such as aks/backend",
+            f"invalid service{_quote(text)}: expected DATACENTER/SERVICE, such as aks/backend",
             hint="name both services with their datacenters: meshkit trace eks/frontend aks/backend",
         )
     return ServiceRef(datacenter, service)
@@ -36,7 +36,7 @@ def parse_service(text: str) -> ServiceRef:
 def parse_origin(text: str) -> Origin:
     """Parse ``CLUSTER/NAMESPACE[/WORKLOAD]``, or raise UsageError."""
     if not (found := ORIGIN.fullmatch(text)):
-        raise UsageError(f"invalid source {text!r}: {EXPECTED}[/WORKLOAD]", EXAMPLE)
+        raise UsageError(f"invalid source{_quote(text)}: {EXPECTED}[/WORKLOAD]", EXAMPLE)
     datacenter, namespace, workload = found.groups("")
     return Origin(Place(datacenter, namespace), workload)
 
@@ -44,6 +44,11 @@ def parse_origin(text: str) -> Origin:
 def parse_exposed(text: str) -> ExposedName:
     """Parse ``CLUSTER/[NAMESPACE/]HOST[:PORT]``, or raise UsageError."""
     if not (found := DESTINATION.fullmatch(text)):
-        raise UsageError(f"invalid destination {text!r}: {EXPECTED}/NAME[:PORT]", EXAMPLE)
+        raise UsageError(f"invalid destination{_quote(text)}: {EXPECTED}/NAME[:PORT]", EXAMPLE)
     datacenter, namespace, host, domain, port = found.groups("")
     return ExposedName(Place(datacenter, namespace), parse_host(host), domain=domain, port=port)
+
+
+def _quote(text: str) -> str:
+    """Return an argument for an error, unless it can contain a password or a query."""
+    return "" if re.search(r"[@?=]|://", text) else f" {text!r}"

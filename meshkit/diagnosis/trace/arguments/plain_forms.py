@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from meshkit.base.errors import UsageError
+from meshkit.diagnosis.trace.exposed.names import parse_host
 from meshkit.diagnosis.trace.plain.arguments import (
     LABEL,
     MAX_PORT,
@@ -98,7 +99,8 @@ def parse_destination(text: str, path: str, is_context: Callable[[str], bool]) -
     if short.kind not in ("", "Service"):
         hint = f"name its Service, such as svc/{short.name}, or one of its pods as pod/NAME:PORT"
         raise UsageError(f"invalid destination: a {short.kind} has no address", hint)
-    if not (host := SERVICE_HOST.fullmatch(short.name)):
+    host = SERVICE_HOST.fullmatch(short.name)
+    if not host or parse_host(short.name).is_full:  # an export is not the local Service with the same name
         hint = f"add a port or a scheme, such as {short.name}:443 or https://{short.name}"
         raise UsageError(f"invalid destination: {short.name} is no Service, so it needs a port number", hint)
     return ShortName(host["name"], kind=short.kind, namespace=host["namespace"] or short.namespace, port=short.port)
