@@ -142,8 +142,17 @@ def test_design_picture_shows_packages_in_order_of_layers() -> None:
     assert shown == packages
 
 
+def test_each_package_says_what_it_may_import() -> None:
+    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
+    layers = [layer.split(" | ") for layer in contracts[0]["layers"]]
+    for number, layer in enumerate(layers, start=1):
+        allowed = ", ".join(name for lower in layers[number:] for name in lower) or "no other package"
+        for name in layer:
+            assert f"May import: {allowed}." in (ROOT / "meshkit" / name / "__init__.py").read_text()
+
+
 def test_design_names_existing_modules() -> None:
-    paths = re.findall(r"`([a-z_]+/[a-z_/]+(?:\.py)?)`", PAGES["docs/design.md"])
+    paths = re.findall(r"`([a-z_]+/[a-z_/]+(?:\.py)?)`", PAGES["docs/design.md"] + PAGES["docs/decisions.md"])
     assert paths
     assert [path for path in paths if not (ROOT / "meshkit" / path).exists() and not (ROOT / path).exists()] == []
 

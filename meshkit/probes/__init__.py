@@ -1,11 +1,13 @@
-"""Measure connectivity and latency with probes.
+"""Measure connectivity and latency with probes, on any clusters.
 
     Probe (what, how often) --engine--> Sample (one observation)
     Sample --summary--> Summary (one series in one window) --expect--> Verdict
 
-Mechanisms only measure. Expectations are compared with the summaries later. Only DNS answers are compared at once,
-because a summary stores only the last one.
+``mechanisms`` only measure, with the sockets of ``transport``. ``evaluation`` compares expectations with the summaries
+later. Only DNS answers are compared at once, because a summary stores only the last one.
 
-``specs`` and ``control`` run on the user's machine. ``bundle`` packs all other modules for the clusters, so they can
-import only the few parts of meshkit that it lists.
+``specs``, ``control``, ``plain`` and ``node_control`` run on the user's machine. The agent in ``pod`` and its
+dependencies can import only the modules that ``control.agent_program`` lists.
+
+May import: deploy, clusters, lab, base.
 """

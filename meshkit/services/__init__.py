@@ -1,1 +1,7 @@
-"""Connect the users' Services across clusters."""
+"""Connect the users' Services across clusters.
+
+``expose`` has the proxies. ``exports`` lets teams use them through ServiceExports, and ``rollouts`` lets releases use
+them.
+
+May import: mesh, probes, provision, deploy, clusters, lab, base.
+"""

@@ -23,8 +23,8 @@ from meshkit.clusters.programs import archive, libraries
 
 PACKAGE = Path(__file__).parents[2]
 
-INSIDE = "meshkit/base/pod/*.py"
-"""The pattern for the library that programs share."""
+RUNTIME = "meshkit/base/pod/*.py"
+"""The pattern for the runtime that programs share."""
 
 LOG = "meshkit/base/pod/log.py"
 ENTRY = """\

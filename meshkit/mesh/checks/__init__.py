@@ -1,1 +1,1 @@
-"""Run health checks on a federation."""
+"""Define checks, and those of Consul, which ``federate`` waits for. ``diagnosis.health`` adds the others."""

@@ -1,12 +1,12 @@
 """Declare the keeper's program."""
 
-from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.clusters.programs.program import RUNTIME, Program
 
 KEEPER = Program(
     name="keeper",
     module="meshkit.mesh.keeper.pod.main",
     files=(
-        INSIDE,
+        RUNTIME,
         "meshkit/mesh/consul/names.py",
         "meshkit/mesh/keeper/pod/*.py",
         "meshkit/mesh/keeper/pod/gateway/*.py",

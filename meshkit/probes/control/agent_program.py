@@ -2,7 +2,7 @@
 
 from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.programs.libraries import HTTP2
-from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.clusters.programs.program import RUNTIME, Program
 from meshkit.probes.control import agent_names
 
 UNUSED_DNS = (
@@ -30,7 +30,7 @@ AGENT = Program(
     name="agent",
     module="meshkit.probes.pod.main",
     files=(
-        INSIDE,
+        RUNTIME,
         "meshkit/__init__.py",
         "meshkit/base/errors.py",
         "meshkit/base/kubernetes.py",

@@ -11,7 +11,7 @@ from meshkit.base.model.shared_exposure import CONTROLLER, CONTROLLER_PORT
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.programs import specs
 from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.clusters.programs.program import RUNTIME, Program
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.exports import rights
@@ -23,7 +23,7 @@ PROGRAM = Program(
     name="controller",
     module="meshkit.services.exports.pod.main",
     files=(
-        INSIDE,
+        RUNTIME,
         "meshkit/services/exports/pod/*.py",
         "meshkit/services/expose/planning/*.py",
         "meshkit/services/expose/pod/endpoints.py",

@@ -15,7 +15,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.programs import specs
 from meshkit.clusters.programs.images import DEFAULT_IMAGE
-from meshkit.clusters.programs.program import INSIDE, Program
+from meshkit.clusters.programs.program import RUNTIME, Program
 from meshkit.mesh.consul import images
 from meshkit.mesh.federation import datacenter_values
 from meshkit.services.expose import proxy_account, proxy_config
@@ -68,7 +68,7 @@ OWN_KINDS = (
 PROGRAM = Program(
     name="program",
     module="meshkit.services.expose.pod.main",
-    files=(INSIDE, "meshkit/services/expose/pod/*.py", *GREETING_FILES),
+    files=(RUNTIME, "meshkit/services/expose/pod/*.py", *GREETING_FILES),
     is_updated_in_place=True,
 )
 OLD_ENTRY = """\

@@ -43,7 +43,7 @@ def test_alert_on_loss_has_the_same_thresholds():
         f"timed | Outages | {1000 * thresholds.PROCESS_MARGIN_S:g} ms",
         f"response | {1000 * thresholds.SLOW_RESPONSE_S:g} ms",
         f"handshake | {1000 * thresholds.SLOW_STEP_S:g} ms",
-        f"datacenters | {1000 * thresholds.SLOW_ROUND_TRIP_S:g} ms",
+        f"A round trip | {1000 * thresholds.SLOW_ROUND_TRIP_S:g} ms",
     ],
 )
 def test_reference_has_the_same_thresholds(text):

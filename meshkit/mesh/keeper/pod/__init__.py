@@ -1,1 +1,1 @@
-"""The keeper's program. It imports only the standard library and ``pods.inside``."""
+"""The keeper's program. It imports only the standard library and ``base.pod``."""

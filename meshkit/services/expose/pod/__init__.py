@@ -1,1 +1,1 @@
-"""Configure the Envoy in a proxy's pod. This package imports only the standard library and ``pods.inside``."""
+"""Configure the Envoy in a proxy's pod. This package imports only the standard library and ``base.pod``."""
