@@ -24,6 +24,7 @@ PROGRAM = Program(
     name="request",
     module="meshkit.diagnosis.trace.exposed.pod.request_program",
     files=(
+        "meshkit/base/pod/transport.py",
         "meshkit/diagnosis/trace/exposed/pod/request_program.py",
         "meshkit/services/expose/pod/lookups.py",
         "meshkit/services/expose/pod/names.py",

@@ -10,10 +10,11 @@ import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from http.client import HTTPException, HTTPResponse
+from http.client import HTTPException
 from time import monotonic
 from typing import Any
 
+from meshkit.base.pod.transport import TimedResponse
 from meshkit.services.expose.pod import lookups
 from meshkit.services.expose.pod.names import ERROR_HEADER
 
@@ -40,7 +41,7 @@ def send(request: bytes, address: str) -> dict[str, Any]:
         with lookups.connect(resolved, int(port), TIMEOUT_S) as connection:
             answer["connect_s"] = monotonic() - began - answer["lookup_s"]
             connection.sendall(request)
-            with HTTPResponse(connection) as response:
+            with TimedResponse(connection, deadline=monotonic() + TIMEOUT_S) as response:
                 response.begin()
                 answer |= {"status": response.status, "error": response.getheader(ERROR_HEADER, "")}
     except OSError as error:
