@@ -222,10 +222,14 @@ def _find_names(folder: str, pattern: str) -> set[str]:
         (
             "metrics",
             "meshkit/probes/pod",
-            r"meshkit_(?!keeper_|gateway_|traffic_|proxy_|expo(?!sure_e))[a-z_]+|probe_success|probe_duration_seconds",
+            (
+                r"meshkit_(?!controller_|keeper_|gateway_|traffic_|proxy_|expo(?!sure_e))[a-z_]+"
+                r"|probe_success|probe_duration_seconds"
+            ),
         ),
         ("metrics", "meshkit/services/expose/pod", r"meshkit_(?:proxy_|export_|exposure_[^e]|traffic_state)[a-z_]*"),
         ("metrics", "meshkit/mesh/keeper/pod", r"meshkit_(?:keeper|gateway)_[a-z_]+"),
+        ("metrics", "meshkit/services/exports/pod", r"meshkit_controller_[a-z_]+"),
         ("environment", "meshkit", r"MESHKIT_(?!LAB_CLUSTER)[A-Z_]+"),
     ],
 )
