@@ -8,7 +8,8 @@ import pytest
 
 from cli.test_support_bundle import read_archive
 from cli.test_trace_short_forms import write_kubeconfig
-from fakes import cases_between, evidence
+from fakes import cases_between, changes, evidence
+from fakes.cases import HEAVY
 from fakes.proxies import FakeProxies
 from meshkit.api.traces import federated, resolution, tracers
 from meshkit.api.traces.paths import SidecarPath
@@ -90,12 +91,28 @@ def test_working_path_is_healthy_in_all_forms(shop):
     assert shop.check() == ["pass", "pass"]
 
 
+def deny_probes(probed):
+    """Return the evidence without an intention between the mesh probes, as in a new federation."""
+    denied = changes.views({"rule": Rule("deny")}, {"rule": Rule("deny")})(probed)
+    assert diagnose(denied).cause.code == "intention_missing"
+    return denied
+
+
 def test_working_exposure_has_each_degradation_of_gateways_and_network(shop):
     cases = [each for each in cases_between.CASES if each.verdict == "degraded" and each.hop in GATEWAY_HOPS]
     assert {"packet_loss", "network_slow", "gateway_partly_reachable"} <= {each.code for each in cases}
     for case in cases:
         shop.mesh = case.change(evidence.healthy())
         assert shop.trace(code=None) == ("degraded", case.code)
+        shop.mesh = deny_probes(shop.mesh)
+        assert shop.trace(code=None) == ("degraded", case.code)
+
+
+def test_heavy_loss_explains_silent_proxies_although_probes_are_denied(shop):
+    shop.mesh = deny_probes(evidence.with_measurements(evidence.healthy(), FORWARD=HEAVY))
+    shop.states["eks"] = UNREACHABLE
+    shop.answer("source no_healthy_upstream")
+    assert shop.trace(code=1) == ("broken", "packet_loss")
 
 
 def test_untested_network_limits_healthy_verdict(shop):

@@ -185,6 +185,8 @@ class Evidence:
     took_s: float = 0.0
     by_name: bool = False
     tokens: tuple[TokenCheck, ...] = ()
+    is_passed: bool = False
+    """Whether an exposure's request has passed the same gateways. That counts in place of the tagged request."""
 
     def find_error(self, name: str, datacenter: str = "") -> MeshkitError | None:
         """Return the error that made a data source unavailable, or None if the data source was available."""
@@ -198,6 +200,8 @@ class Evidence:
     @property
     def succeeded(self) -> bool:
         """Whether the destination answered the tagged request without a server error."""
+        if self.is_passed:
+            return True
         request = self.request
         if request is None or request.ended != "answered" or request.denied or request.status >= SERVER_ERROR:
             return False

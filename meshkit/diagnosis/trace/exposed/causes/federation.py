@@ -11,6 +11,7 @@ from meshkit.diagnosis.trace.common.path_restarts import MEMORY_KILL
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.engine.hops import CONTROL_PLANE, GATEWAY_HOPS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.diagnosis.trace.issues import DENIALS
 
 ONLY_PROBES = frozenset({"gateway_unknown_service", "sni_unknown", "gateway_wrong_inside_address"})
 """Causes at the gateways that can break the path between the mesh probes without affecting exposures."""
@@ -25,10 +26,13 @@ CAUSES = Causes[ExposedEvidence](CONTROL_PLANE)
 
 def list_probed(evidence: ExposedEvidence) -> Iterator[Finding]:
     """Yield the findings of the trace between the mesh probes that also concern the exposure."""
-    if mesh := evidence.mesh:
-        for each in filter(None, (mesh.cause, *mesh.other_findings)):
-            if _is_shared(evidence, each) and (each is mesh.cause or each.severity != "suspected"):
-                yield each
+    if not (mesh := evidence.mesh):
+        return
+    findings = [each for each in (mesh.cause, *mesh.other_findings) if each and each.code not in DENIALS]
+    is_unexplained = mesh.verdict == "broken" and all(each.severity != "error" for each in findings)
+    for each in findings:
+        if _is_shared(evidence, each) and (is_unexplained or each.severity != "suspected"):
+            yield each
 
 
 def _is_shared(evidence: ExposedEvidence, finding: Finding) -> bool:

@@ -31,7 +31,7 @@ from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
 from meshkit.diagnosis.trace.mesh.measurement_keys import BOTH_DIRECTIONS, FORWARD
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.pod.names import READY, UNREACHABLE
 from meshkit.services.expose.pod.view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
@@ -173,11 +173,9 @@ def _connect_to_imports(context: Context, found: Paths) -> Paths:
 
 def _trace_mesh(context: Context, found: Paths) -> Paths:
     """Examine the gateways and the network with a trace between the mesh probes, whose path has the same hops."""
-    calls = {
-        each.path.server.datacenter: partial(_trace_probes, context, each.path)
-        for each in found
-        if each.path.crosses and _needs_mesh_trace(each)
-    }
+    paths = {each.path.server.datacenter: each.path for each in found if each.path.crosses and _needs_mesh_trace(each)}
+    failed = {each.path.server.datacenter for each in found if not each.succeeded or UNREACHABLE in each.states}
+    calls = {name: partial(_trace_probes, context, path, is_passed=name not in failed) for name, path in paths.items()}
     return add_results(found, NETWORK, calls, get_key=lambda path: path.server.datacenter, store=_store_mesh_trace)
 
 
@@ -190,9 +188,10 @@ def _needs_mesh_trace(evidence: ExposedEvidence) -> bool:
     return not has_error or any(each.code in NEED_MESH_TRACE for each in findings)
 
 
-def _trace_probes(context: Context, path: ExposedPath) -> tuple[Evidence, Diagnosis]:
+def _trace_probes(context: Context, path: ExposedPath, *, is_passed: bool) -> tuple[Evidence, Diagnosis]:
+    """Trace between the mesh probes. Their own request usually fails, because no intention allows it."""
     ends = (ServiceRef(each.datacenter, probe_service(each.datacenter)) for each in (path.caller, path.server))
-    probed = Trace(context, ServicePath(*ends))()
+    probed = replace(Trace(context, ServicePath(*ends))(), is_passed=is_passed)
     return probed, conclude(context, probed)
 
 
