@@ -8,7 +8,7 @@ import typer
 
 from meshkit.base.config.duration import parse_timeout
 from meshkit.base.errors import MeshkitError
-from meshkit.cli import console
+from meshkit.cli import console, exit_codes
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output, Timeout
 
@@ -65,8 +65,7 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
         console.print_table(columns, cells)
     for entry, failure in found.values():
         is_configured = entry.has_entry or entry.user_object
-        if entry.state == "outdated" or (failure and is_configured):
-            raise typer.Exit(1)
+        exit_codes.exit_unless_healthy(has_failed=entry.state == "outdated" or bool(failure and is_configured))
 
 
 def _change(federation: ExistingFederation, timeout: str = "1m", *, dry_run: bool, enabled: bool) -> None:

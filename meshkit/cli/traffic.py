@@ -6,9 +6,8 @@ from typing import Annotated
 
 import typer
 
-from meshkit.base.errors import UnreachableError
 from meshkit.base.process import hints
-from meshkit.cli import console
+from meshkit.cli import console, exit_codes
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation, Output
 
@@ -58,5 +57,4 @@ def traffic(
         console.say("no Service is exposed; to expose one, read: meshkit expose --help")
     for place, reason in found.missing.items():
         console.say(f"{place}: the traffic from this namespace is not fully counted: {reason}")
-    if found.missing:
-        raise typer.Exit(UnreachableError.exit_code)
+    exit_codes.exit_unless_healthy(has_failed=False, is_incomplete=bool(found.missing))

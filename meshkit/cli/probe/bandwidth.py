@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from meshkit.cli import completion, console
+from meshkit.cli import completion, console, exit_codes
 from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.options import Output
 from meshkit.cli.probe.plain import AgentOptions
@@ -94,5 +94,4 @@ def _show(outcome: BandwidthReport, output: str) -> None:
         console.print_text("\n".join(["", *report.list_remarks(outcome)]))
     for hint in dict.fromkeys(each.hint for each in outcome.directions if each.hint):
         console.print_hint(hint)
-    if not outcome.succeeded:
-        raise typer.Exit(1)
+    exit_codes.exit_unless_healthy(has_failed=not outcome.succeeded)
