@@ -98,7 +98,8 @@ BROKEN = {
     "network": {
         "address_in_own_range": lambda w: [f"{faults.unused_address(w)}:8080"],
         "address_not_routed": lambda w: [f"{THERE}/{SPACE}/{w.service(at=THERE)}"],
-        "no_route": lambda w: [f"{w.address(at=THERE)}:8080"],
+        # The node limits its ICMP errors for each source, and the previous case has used up those of the usual pod.
+        "no_route": lambda w: [w.client(), f"{w.address(at=THERE)}:8080"],
         "replies_lost without masquerading": lambda w: [faults.no_masquerading(w)],
         "replies_lost in firewall": lambda w: [faults.replies_dropped(w)],
         "port_filtered": lambda w: [faults.firewall(w)],
