@@ -63,9 +63,9 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
         columns = ("datacenter", "state", "configuration", "address", "lookup")
         cells = [(n, s.state, s.name, s.address or "-", why or "succeeded") for n, (s, why) in found.items()]
         console.print_table(columns, cells)
-    for entry, failure in found.values():
-        is_configured = entry.has_entry or entry.user_object
-        exit_codes.exit_unless_healthy(has_failed=entry.state == "outdated" or bool(failure and is_configured))
+    is_outdated = any(entry.state == "outdated" for entry, _ in found.values())
+    has_failed_lookup = any(failure for entry, failure in found.values() if entry.has_entry or entry.user_object)
+    exit_codes.exit_unless_healthy(has_failed=is_outdated or has_failed_lookup)
 
 
 def _change(federation: ExistingFederation, timeout: str = "1m", *, dry_run: bool, enabled: bool) -> None:

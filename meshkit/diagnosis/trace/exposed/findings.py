@@ -53,6 +53,6 @@ EXPOSED_PATH = PathKind(PATH, (*federation.CAUSES, *EXPOSURE_CAUSES), _locate)
 
 
 def find_causes(evidence: ExposedEvidence) -> list[Finding]:
-    """Return the findings of a path. Without its namespaces, the path has no other hops."""
+    """Return the findings of a path. A deleted namespace explains all others."""
     found = EXPOSED_PATH.find(evidence, federation.list_probed(evidence))
     return [each for each in found if each.code == NAMESPACE_DELETED] or found

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import kubectl
-from meshkit.base.model.problems import MOST_SEVERE_FIRST
+from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST
 from meshkit.base.process import hints
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common.evidence import describe_errors
@@ -87,7 +87,7 @@ def _is_broken(evidence: ExposedEvidence, found: Sequence[Issue]) -> bool:
     """Return whether callers can't use a path. A deleted namespace has no callers."""
     if evidence.source.is_namespace_deleted:
         return evidence.destination.is_namespace_deleted
-    return any(each.severity in ("error", "suspected") or each.code in UNUSABLE for each in found)
+    return any(each.severity in BREAKING or each.code in UNUSABLE for each in found)
 
 
 def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:

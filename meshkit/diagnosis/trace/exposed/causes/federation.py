@@ -39,7 +39,7 @@ def _is_shared(evidence: ExposedEvidence, finding: Finding) -> bool:
     if finding.code == MEMORY_KILL.code:  # the exposure's own evidence has the gateways' restarts
         return False
     if finding.code == "envoy_slow" and evidence.succeeded and not evidence.is_slow:
-        return False
+        return False  # only the mesh probes' request was slow
     return (finding.hop in GATEWAY_HOPS and finding.code not in ONLY_PROBES) or finding.code in WHOLE_MESH
 
 

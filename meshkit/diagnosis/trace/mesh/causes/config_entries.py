@@ -8,7 +8,6 @@ from meshkit.diagnosis.trace.mesh import measurement_keys, settings
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.mesh.consul.config_entries import INTENTIONS
 
-DIFFERS = "config_differs"
 MISMATCHES = frozenset({"protocol_mismatch", "tls_differs", "sni_unknown", "gateway_unknown_service"})
 """Causes that can result from different entries at the two ends of a path."""
 
@@ -36,7 +35,7 @@ def _can_cause(evidence: Evidence, difference: Finding, other: Finding) -> bool:
 
 
 @CAUSES.add(
-    DIFFERS,
+    "config_differs",
     "a config entry of the path differs between the datacenters",
     symptom="the Envoys at the two ends use different protocols, routes or settings, or ignore a change",
     evidence="the two datacenters return different service-defaults, resolvers, routers, splitters, intentions, "
