@@ -117,6 +117,8 @@ class Cause(Generic[E]):
     """Whether the other finding explains this one, which the trace then leaves out."""
     leads_to: Relation[E] | None = None
     """Whether this finding is the reason for the selected one, and replaces it as the trace's cause."""
+    is_about_callers: bool = False
+    """Whether the finding shows that real calls fail, which a successful test request doesn't refute."""
 
 
 class Options(TypedDict, Generic[E], total=False):
@@ -126,6 +128,7 @@ class Options(TypedDict, Generic[E], total=False):
     rank: Rank
     explained_by: Relation[E]
     leads_to: Relation[E]
+    is_about_callers: bool
 
 
 class Causes(list[Cause[E]]):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Generic, NamedTuple
 
-from meshkit.base.model.problems import MOST_SEVERE_FIRST, Hop, Problem, Severity
+from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST, Hop, Problem, Severity
 from meshkit.base.process import hints
 from meshkit.diagnosis.trace.engine.cause import Cause, E, Finding, Rank, fill_placeholders
 from meshkit.diagnosis.trace.engine.result import HopResult
@@ -78,6 +78,11 @@ class PathKind(Generic[E]):
                 yield first
             elif hop in measured:
                 yield measured[hop] if is_reached else replace(measured[hop], verdict="not reached", took_s=None)
+
+    def breaks_callers(self, finding: Finding) -> bool:
+        """Return whether a finding breaks the path, whatever the result of the test request."""
+        cause = self._by_code.get(finding.code)
+        return bool(cause and cause.is_about_callers and finding.severity in BREAKING)
 
     def is_after(self, hop: Hop, other: Hop) -> bool:
         """Return whether a request reaches a hop after another one."""

@@ -44,6 +44,7 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
     # The proxy asks for a JWT before it connects to the application.
     is_hidden = evidence.needs_jwt and not evidence.is_elsewhere and CONNECTED not in evidence.connections.values()
     works = evidence.succeeded and not (is_hidden and any(each.hop == "service" for each in findings))
+    works = works and not any(map(EXPOSED_PATH.breaks_callers, findings))
     harmful = {*BREAKING, "warning"} if works else BREAKING
     cause, others = EXPOSED_PATH.select(evidence, findings, count_only(harmful))
     verdict: Verdict
