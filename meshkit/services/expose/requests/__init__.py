@@ -1,0 +1,1 @@
+"""Read and join the requests that the proxies have recorded."""

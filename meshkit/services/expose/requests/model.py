@@ -1,0 +1,71 @@
+"""Define a recorded request, as both of its proxies have seen it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from meshkit.base.errors import MeshkitError
+
+Outcome = Literal["ok", "failed", "abandoned", "slow"]
+OK: Final = "ok"
+FAILED: Final = "failed"
+ABANDONED: Final = "abandoned"
+SLOW: Final = "slow"
+
+Stage = Literal["", "caller", "calling proxy", "between", "serving proxy", "application"]
+CALLER: Final = "caller"
+CALLING_PROXY: Final = "calling proxy"
+BETWEEN: Final = "between"
+SERVING_PROXY: Final = "serving proxy"
+APPLICATION: Final = "application"
+
+
+@dataclass(frozen=True, kw_only=True)
+class RecordedRequest:
+    """A request or a TCP connection. A pod appears with its name, or else its address. Unknown texts are empty."""
+
+    at: float
+    """The start, in Unix seconds."""
+    age_s: float = 0.0
+    """The time since the end, by the proxy's own clock."""
+    key: str
+    """The port, as ``NAME.PORT``."""
+    source: str = ""
+    destination: str = ""
+    """The calling and the serving datacenter."""
+    outcome: Outcome
+    weight: float = 1.0
+    """The number of requests that this one stands for, because busy proxies keep samples."""
+    caller: str = ""
+    caller_address: str = ""
+    caller_node: str = ""
+    calling_proxy: str = ""
+    source_gateway: str = ""
+    destination_gateway: str = ""
+    serving_proxy: str = ""
+    pod: str = ""
+    node: str = ""
+    method: str = ""
+    path: str = ""
+    status: int = 0
+    """The HTTP status, or 0 without a response."""
+    reason: str = ""
+    duration_s: float = 0.0
+    application_s: float | None = None
+    """How long the serving proxy waited for the application."""
+    trace_id: str = ""
+    stage: Stage = ""
+    """Where the request failed or spent its time, as far as the proxies can tell."""
+
+
+@dataclass(frozen=True)
+class Record:
+    """The recorded requests, oldest first, which include samples of good ones.
+
+    ``unavailable`` has errors by ``DATACENTER/NAMESPACE/POD``, or by ``DATACENTER/NAMESPACE`` for all of its proxies.
+    """
+
+    requests: tuple[RecordedRequest, ...] = ()
+    unavailable: Mapping[str, MeshkitError] = field(default_factory=dict)
