@@ -17,7 +17,7 @@ import pytest
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.programs import archive
 from meshkit.diagnosis.capture.live import container
-from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
+from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -30,7 +30,7 @@ PROGRAMS = (
     AGENT,
     proxy_objects.PROGRAM,
     container.PROGRAM,
-    namespaces.PROGRAM,
+    connections.PROGRAM,
     requests.PROGRAM,
     agent.PROGRAM,
     transfers.PROGRAM,

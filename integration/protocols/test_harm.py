@@ -15,7 +15,7 @@ from protocols.servers import USER, try_client
 from protocols.test_exchanges import interrupt
 
 from fakes.servers import CertificateFiles
-from meshkit.diagnosis.trace.exposed.collect.namespaces import PROGRAM
+from meshkit.diagnosis.trace.exposed.collect.connections import PROGRAM
 from meshkit.diagnosis.trace.mesh.collect.servers import ask
 from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import greeting

@@ -15,7 +15,7 @@ from fakes.members import create_stateful_set
 from fakes.workloads import Rollout
 from meshkit import Fleet
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
+from meshkit.diagnosis.trace.exposed.collect import connections, gather
 from meshkit.mesh.federation import runner
 from meshkit.services.expose import permissions
 from meshkit.services.expose.pod.names import PROXY, RULES
@@ -57,8 +57,8 @@ def db(world, meshkit, monkeypatch):
     runner.run(world.context())
     made = Database(world, meshkit)
     made.put()
-    monkeypatch.setattr(namespaces, "connect", made.connect)
-    monkeypatch.setattr(namespaces, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(connections, "connect", made.connect)
+    monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)
     monkeypatch.setattr(gather, "Trace", lambda *_: lambda: made.mesh)
     return made
 

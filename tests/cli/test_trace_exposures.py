@@ -24,7 +24,7 @@ from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
 from meshkit.diagnosis.trace.exposed.causes.application import NO_KEYS, RESET
-from meshkit.diagnosis.trace.exposed.collect import gather, namespaces
+from meshkit.diagnosis.trace.exposed.collect import connections, gather, namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, NEEDS_JWT, TIMED_OUT
 from meshkit.diagnosis.trace.mesh.collect import registered
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
@@ -78,8 +78,8 @@ def shop(world, meshkit, monkeypatch):
     runner.run(world.context())
     made = Shop(world, meshkit)
     made.run(f"{EXPOSE} --to aks/web")
-    monkeypatch.setattr(namespaces, "connect", made.connect)
-    monkeypatch.setattr(namespaces, "connect_to_applications", made.connect_to_applications)
+    monkeypatch.setattr(connections, "connect", made.connect)
+    monkeypatch.setattr(connections, "connect_to_applications", made.connect_to_applications)
     monkeypatch.setattr(gather, "Trace", lambda *_: lambda: made.mesh)
     return made
 

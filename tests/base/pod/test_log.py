@@ -10,7 +10,7 @@ import pytest
 
 from meshkit.base.pod import log
 from meshkit.diagnosis.capture.live import container
-from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
+from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -21,7 +21,7 @@ PROGRAMS = [
     AGENT,
     agent.PROGRAM,
     container.PROGRAM,
-    namespaces.PROGRAM,
+    connections.PROGRAM,
     requests.PROGRAM,
     proxy_objects.PROGRAM,
     transfers.PROGRAM,

@@ -23,7 +23,7 @@ from meshkit.base.model.exposure import Place
 from meshkit.clusters.programs import archive, libraries
 from meshkit.clusters.programs.program import PACKAGE
 from meshkit.diagnosis.capture.live import container
-from meshkit.diagnosis.trace.exposed.collect import namespaces, requests
+from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
 from meshkit.probes.bandwidth import transfers
 from meshkit.probes.control.agent_program import AGENT
@@ -33,7 +33,7 @@ from meshkit.services.expose import proxy_objects
 SMALL = [
     container.PROGRAM,
     proxy_objects.PROGRAM,
-    namespaces.PROGRAM,
+    connections.PROGRAM,
     requests.PROGRAM,
     agent.PROGRAM,
     transfers.PROGRAM,
@@ -168,7 +168,7 @@ def test_pattern_never_matches_installed_package(change):
 
 @needs_linux("the program of a pod")
 def test_loader_passes_arguments_and_rest_of_stdin():
-    program = namespaces.PROGRAM
+    program = connections.PROGRAM
     with socket.create_server(("127.0.0.1", 0)) as listening, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in (listening, closed)]

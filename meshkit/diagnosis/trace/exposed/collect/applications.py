@@ -5,7 +5,7 @@ from __future__ import annotations
 from meshkit.base.kubernetes import get_value
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.diagnosis.trace.common.pod_reader import list_pods
-from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import Application, ExposedEvidence
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
@@ -20,7 +20,7 @@ def read_application(context: Context, evidence: ExposedEvidence) -> Application
     pods = list_pods(context.kube[path.server.datacenter], path.home.namespace, selector) if selector else []
     return Application(
         pods=[pod for pod in pods if not member or member in _list_names(pod)],
-        addresses=namespaces.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
+        addresses=connections.read_addresses(context, evidence.destination, [path.key]).get(path.key, []),
     )
 
 

@@ -14,7 +14,7 @@ from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed import egress
 from meshkit.diagnosis.trace.exposed.causes.route import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptoms import NO_RESPONSE
-from meshkit.diagnosis.trace.exposed.collect import applications, namespaces, requests
+from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces, requests
 from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.collect.steps import STEP_S, Paths, add_error, add_results
 from meshkit.diagnosis.trace.exposed.collect.survey import (
@@ -158,7 +158,7 @@ def _needs_direct_calls(evidence: ExposedEvidence) -> bool:
 
 def _connect_to_imports(context: Context, found: Paths) -> Paths:
     calls = {
-        each.path.key: partial(namespaces.connect, context, each.source, [each.path.address])
+        each.path.key: partial(connections.connect, context, each.source, [each.path.address])
         for each in found
         if each.error.startswith("client") and each.source.ready
     }

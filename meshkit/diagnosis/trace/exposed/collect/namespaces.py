@@ -1,56 +1,40 @@
-"""Read the proxies of exposures, and make test connections from their pods."""
+"""Read the proxies of exposures."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from time import monotonic
 from typing import Any
 
-from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
+from meshkit.base.errors import ForbiddenError, UsageError
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.nodes import LostNode, merge_lost
-from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.lost_pods import list_lost_nodes
-from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.common import catalog
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
-from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
+from meshkit.diagnosis.trace.exposed.evidence import Proxies
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports.pod.inventory import get_full_name
 from meshkit.services.expose import isolation_outcomes, member_records, members, proxy_config, proxy_status
 from meshkit.services.expose.namespaces import read_absence
-from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY, REFUSAL
+from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY
 from meshkit.services.expose.pod.status import ProxyStatus
-from meshkit.services.expose.pod.view import Json, View
-from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES, SELECTOR
+from meshkit.services.expose.proxy_names import SELECTOR
 
 READ_S = 10.0
-CONNECT_S = 20.0
 RELOAD_S = 1.0
 START_S = 15.0
 """The time that a new Envoy gets to open its admin interface."""
 CONCURRENT_PLACES = 16
-MAX_ADDRESSES = 10
-PROGRAM = Program(
-    name="connect",
-    module="meshkit.diagnosis.trace.exposed.pod.connect_program",
-    files=(
-        "meshkit/diagnosis/trace/exposed/pod/connect_program.py",
-        "meshkit/services/expose/pod/lookups.py",
-        *GREETING_FILES,
-    ),
-)
 
 
 class _ClusterReads:
@@ -173,61 +157,6 @@ def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
     second = proxy_status.read_status(context, place, pod)
     second["unapplied"] = [name for name in second["unapplied"] if name in first["unapplied"]]
     return second
-
-
-def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:
-    """Connect to the first ready addresses of exported ports. Return the results by port and address."""
-    addresses = read_addresses(context, side, keys)
-    results = connect(context, side, {address for each in addresses.values() for address in each})
-    return {key: {address: results[address] for address in each} for key, each in addresses.items()}
-
-
-def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
-    """Return the first ready addresses of exported ports as ``HOST:PORT``."""
-    namespace = "" if context.federation.is_shared(side.place) else side.place.namespace
-    slices = context.kube[side.place.datacenter].list(
-        "endpointslices.v1.discovery.k8s.io", namespace, selector="kubernetes.io/service-name"
-    )
-    view = View(config=side.config, slices=slices)
-    addresses = {}
-    for each in view.exports:
-        if each["key"] in keys:
-            found = [(each["host"], each["port"])] if each["host"] else view.find_endpoints(each)
-            addresses[each["key"]] = [f"{host}:{port}" for host, port in found[:MAX_ADDRESSES]]
-    return addresses
-
-
-@repeated
-def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
-    """Open and close a connection from a ready proxy to each ``HOST:PORT``. Return the results by address."""
-    if not addresses:
-        return {}
-    results = run_program(context, side, PROGRAM, addresses, arguments=(CONNECTED, REFUSAL))
-    return {address: str(result) for address, result in results.items()}
-
-
-def run_program(  # noqa: PLR0913 - a program, its place and its input
-    context: Context,
-    side: Proxies,
-    program: Program,
-    addresses: Collection[str],
-    *,
-    arguments: Sequence[str] = (),
-    request: str = "",
-) -> Json:
-    """Run a program in a ready proxy, with the addresses and the request on stdin. Return its results by address."""
-    kube = context.kube[side.place.datacenter]
-    pod = side.ready[0]
-    with program.execute(
-        kube, *arguments, pod=pod, namespace=side.place.namespace, container=CONTROL_CONTAINER
-    ) as execution:
-        execution.send(f"{json.dumps(sorted(addresses))}\n{json.dumps(request)}\n".encode())
-        text = b"".join(execution.lines(monotonic() + CONNECT_S, lambda: False))
-    try:
-        found = json.loads(text)
-        return {address: found[address] for address in addresses}
-    except (ValueError, LookupError, TypeError) as error:
-        raise MeshkitError(f"can't read the response of pod {pod}") from error
 
 
 def read_labels(context: Context, place: Place, workload: str) -> Mapping[str, str]:

@@ -11,7 +11,7 @@ from meshkit.base.process.repeats import repeated
 from meshkit.base.protocols.headers import override
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.common.headers import Headers
-from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, ExposedPath, Proxies, has_failed
 from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, encode_path
 from meshkit.mesh.federation.context import Context
@@ -99,5 +99,5 @@ def send(
 ) -> dict[str, Json]:
     """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address."""
     if path.port.protocol == "tcp":
-        return namespaces.run_program(context, side, namespaces.PROGRAM, addresses)
-    return namespaces.run_program(context, side, PROGRAM, addresses, request=request.format(path))
+        return connections.run_program(context, side, connections.PROGRAM, addresses)
+    return connections.run_program(context, side, PROGRAM, addresses, request=request.format(path))

@@ -10,7 +10,7 @@ from itertools import product
 from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.exposed import summary
-from meshkit.diagnosis.trace.exposed.collect import applications, namespaces
+from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces
 from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.diagnosis.trace.exposed.collect.steps import CONCURRENT_CALLS, STEP_S, Paths, add_results
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
@@ -103,7 +103,7 @@ def connect_to_applications(context: Context, found: Paths) -> Paths:
     untested = [each for each in found if each.path.is_exposed and not _has_application_answered(each)]
     keys = {each.path.key for each in untested}
     calls = {
-        each.path.server: partial(namespaces.connect_to_applications, context, each.destination, keys)
+        each.path.server: partial(connections.connect_to_applications, context, each.destination, keys)
         for each in untested
         if each.destination.ready
     }

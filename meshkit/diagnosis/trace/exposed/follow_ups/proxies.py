@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.common.pod_reader import list_pods
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared
 from meshkit.diagnosis.trace.engine.cause import Conclusion
 from meshkit.diagnosis.trace.exposed.causes.route import REPAIR_ZONE
-from meshkit.diagnosis.trace.exposed.collect import namespaces
+from meshkit.diagnosis.trace.exposed.collect import connections, namespaces
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
@@ -34,7 +34,7 @@ def explain_import(subject: Subject) -> Conclusion | None:
         return Conclusion(denial.text, "restore the proxies' NetworkPolicy: meshkit federate")
     service = f"{cluster_ip}:{path.port.port}"
     direct = [f"{pod.address}:{port}" for pod in side.pods if pod.ready]
-    results = namespaces.connect(subject.context, side, [service, *direct])
+    results = connections.connect(subject.context, side, [service, *direct])
     opened = {at for at, result in results.items() if result == CONNECTED or result.startswith(REFUSAL)}
     if failed := [each for each in direct if each not in opened]:
         return Conclusion(f"connections to the proxy at {failed[0]} fail too", network.create_plugin_fix(subject.kube))
