@@ -151,7 +151,7 @@ def _create_mesh_cluster(view: View, name: str, identity: str, alpn: Sequence[st
     peer = view.peers[identity]
     names = [{"exact": view.get_spiffe_id(identity, peer["datacenter"])}]
     tls = create_tls(names, is_local=view.is_own(identity)) | {"alpn_protocols": alpn}
-    sni = f"{identity}.default.{peer['datacenter']}.internal.{view.trust_domain}"
+    sni = view.get_server_name(identity, peer["datacenter"])
     return create_cluster(name, _find_endpoints(view, identity)) | {
         "transport_socket": create_extension("tls", f"{TLS}.UpstreamTlsContext", common_tls_context=tls, sni=sni)
     }

@@ -234,6 +234,10 @@ class View:
         """Return the name in a proxy's certificate."""
         return f"spiffe://{self.trust_domain}/ns/default/dc/{datacenter}/svc/{identity}"
 
+    def get_server_name(self, identity: str, datacenter: str) -> str:
+        """Return the SNI by which mesh gateways route a connection to a namespace's proxies."""
+        return f"{identity}.default.{datacenter}.internal.{self.trust_domain}"
+
     def find_endpoints(self, export: Export, condition: str = "ready") -> list[tuple[str, int]]:
         """Return the addresses of a Service's pods that are ``ready`` or ``serving``. An unset condition is true."""
         if "member" in export:

@@ -1,0 +1,137 @@
+"""Open many short test connections at a steady pace, and record how each one ends."""
+
+from __future__ import annotations
+
+import random
+import selectors
+import socket
+import struct
+import time
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from meshkit.services.expose.pod import silent_pods
+from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
+from meshkit.services.expose.pod.view import Address
+
+SPREAD_S = 1.5
+MAX_RATE = 250
+"""The connections start within this time, but no faster than this many per second."""
+
+TIMEOUT_S = 2.5
+"""Outlasts Linux's first repetition of a SYN."""
+
+TICK_S = 0.02
+MAX_STEP_S = 0.05
+"""A longer step means that the agent itself got no CPU. That time must not count against a target."""
+
+MIN_RESEND_S = 0.2
+RESEND_ROUND_TRIPS = 3
+"""The kernel also resends packets as a precaution. Only a connection that took this long has lost one."""
+
+TCP_INFO = struct.Struct("68xI28xI")
+"""The fields tcpi_rtt in microseconds and tcpi_total_retrans of Linux's struct tcp_info."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """A server that answers ``message``. Without a message, a connection only opens."""
+
+    addresses: Sequence[Address]
+    message: bytes
+    count: int
+    series: Series = field(default_factory=lambda: Series(faults={}, times_s=[], rtt_s=0.0))
+
+
+@dataclass(frozen=True)
+class _Attempt:
+    target: Target
+    connection: socket.socket
+    began: float
+
+
+def run(targets: Sequence[Target]) -> None:
+    """Fill the series of all targets."""
+    turns = [(number / each.count, each) for each in targets for number in range(each.count)]
+    turns.sort(key=lambda turn: turn[0])
+    with selectors.DefaultSelector() as selector:
+        _Loop(selector).run(deque(target for _, target in turns))
+
+
+class _Loop:
+    def __init__(self, selector: selectors.BaseSelector) -> None:
+        self._selector = selector
+        self._now = 0.0
+
+    def run(self, waiting: deque[Target]) -> None:
+        pause_s = max(SPREAD_S / max(len(waiting), 1), 1 / MAX_RATE)
+        due = 0.0
+        while waiting or self._selector.get_map():
+            began = time.monotonic()
+            while waiting and due <= self._now:
+                self._start(waiting.popleft())
+                due += pause_s
+            for key, events in self._selector.select(TICK_S):
+                step = self._send if events & selectors.EVENT_WRITE else self._receive
+                step(key.data)
+            self._end_late_attempts()
+            self._now += min(time.monotonic() - began, MAX_STEP_S)
+
+    def _start(self, target: Target) -> None:
+        connection = socket.socket()
+        connection.setblocking(False)  # noqa: FBT003 - the method has no keyword
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, silent_pods.RESET)
+        attempt = _Attempt(target, connection, self._now)
+        self._selector.register(connection, selectors.EVENT_WRITE, attempt)
+        try:
+            connection.connect(random.choice(target.addresses))  # noqa: S311 - no secret
+        except BlockingIOError:
+            return
+        except OSError:
+            self._end(attempt, REFUSED)
+
+    def _send(self, attempt: _Attempt) -> None:
+        try:
+            attempt.connection.send(attempt.target.message)
+        except (ConnectionResetError, BrokenPipeError):
+            self._end(attempt, RESET)
+        except OSError:
+            self._end(attempt, REFUSED)
+        else:
+            self._selector.modify(attempt.connection, selectors.EVENT_READ, attempt)
+            if not attempt.target.message:
+                self._succeed(attempt)
+
+    def _receive(self, attempt: _Attempt) -> None:
+        try:
+            answer = attempt.connection.recv(1)
+        except OSError:
+            answer = b""
+        if answer:
+            self._succeed(attempt)
+        else:
+            self._end(attempt, RESET)
+
+    def _succeed(self, attempt: _Attempt) -> None:
+        info = attempt.connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)
+        microseconds, resent = TCP_INFO.unpack(info)
+        rtt_s = microseconds / 1e6
+        series = attempt.target.series
+        series["rtt_s"] = min(series["rtt_s"] or rtt_s, rtt_s)
+        has_waited = self._now - attempt.began > MIN_RESEND_S + RESEND_ROUND_TRIPS * series["rtt_s"]
+        self._end(attempt, RESENT if resent and has_waited else "")
+
+    def _end_late_attempts(self) -> None:
+        for key in list(self._selector.get_map().values()):
+            if self._now - key.data.began > TIMEOUT_S:
+                self._end(key.data, UNANSWERED if key.events == selectors.EVENT_WRITE else SILENT)
+
+    def _end(self, attempt: _Attempt, fault: str) -> None:
+        self._selector.unregister(attempt.connection)
+        attempt.connection.close()
+        series = attempt.target.series
+        if fault:
+            series["faults"][fault] = series["faults"].get(fault, 0) + 1
+        else:
+            series["times_s"].append(round(self._now - attempt.began, 3))

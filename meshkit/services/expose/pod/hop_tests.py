@@ -1,0 +1,105 @@
+"""Test each replica on a port's path. A proxy answers each connection, so no application notices the test."""
+
+from __future__ import annotations
+
+import math
+import socket
+import ssl
+import threading
+from collections.abc import Mapping
+from contextlib import suppress
+
+from meshkit.base.pod.errors import QueryError
+from meshkit.services.expose.pod import hop_connections
+from meshkit.services.expose.pod.hop_connections import Target
+from meshkit.services.expose.pod.hop_results import CALLING, HopsPage, Series
+from meshkit.services.expose.pod.names import MESH_PORT
+from meshkit.services.expose.pod.view import VALID_PORTS, Address, View
+
+MAX_COUNT = 100
+MAX_CONNECTIONS = 1200
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
+"""Envoy answers with its settings, and counts no request (RFC 9113, section 3.4)."""
+
+PADDING = [letter * 250 for letter in "abcdef"]
+"""ALPN names that make a ClientHello fill a whole packet, which a path with a wrong MTU drops."""
+
+_RUNS = threading.Semaphore(2)
+
+
+def run(view: View, query: Mapping[str, str]) -> HopsPage:
+    """Run the tests that the parameters ask for, or raise QueryError."""
+    count = _parse_number(query.get("count", ""), range(1, MAX_COUNT + 1))
+    if query.get("side") == CALLING:
+        port = next((each for each in view.imports if each["key"] == query.get("key")), None)
+        datacenter = query.get("datacenter", "")
+        if not port or datacenter not in port["peers"]:
+            raise QueryError("unknown port or datacenter")
+        hello = _create_hello(view.get_server_name(port["peers"][datacenter], datacenter))
+        # Each connection to a TCP port's listener would reach the application.
+        entrance = (MESH_PORT, hello) if port["protocol"] == "tcp" else (port["listen"], HTTP2_PREFACE)
+    else:
+        hello = _create_hello(view.get_server_name(view.config["identity"], view.config["datacenter"]))
+        entrance = (MESH_PORT, hello)
+    proxies = _create_sibling_targets(view, *entrance, count)
+    gateways = _parse_targets(query.get("gateways", ""), hello, count)
+    back = _parse_targets(query.get("back", ""), b"", count)
+    targets = [*proxies.values(), *gateways.values(), *back.values()]
+    if sum(each.count for each in targets) > MAX_CONNECTIONS:
+        raise QueryError("too many connections")
+    with _RUNS:
+        hop_connections.run(targets)
+    return HopsPage(proxies=_get_series(proxies), gateways=_get_series(gateways), back=_get_series(back))
+
+
+def _create_sibling_targets(view: View, port: int, message: bytes, count: int) -> dict[str, Target]:
+    """Return the other ready proxies, which also get this pod's share. A single proxy tests itself."""
+    hosts = [host for host, _ in view.find_proxies()]
+    others = [host for host in hosts if not _is_own_address(host)] or hosts
+    return {
+        f"{host}:{port}": Target([(host, port)], message, math.ceil(count * len(hosts) / len(others)))
+        for host in others
+    }
+
+
+def _is_own_address(host: str) -> bool:
+    with socket.socket() as unused, suppress(OSError):
+        unused.bind((host, 0))
+        return True
+    return False
+
+
+def _parse_targets(text: str, message: bytes, count: int) -> dict[str, Target]:
+    """Return targets for a list of ``HOST:PORT``, without those whose names don't resolve."""
+    targets = {}
+    for name in filter(None, text.split(",")):
+        with suppress(OSError, UnicodeError):
+            targets[name] = Target(_resolve(name), message, count)
+    return targets
+
+
+def _resolve(name: str) -> list[Address]:
+    """Return all addresses, because a load balancer can have one in each zone."""
+    host, _, port = name.rpartition(":")
+    number = _parse_number(port, VALID_PORTS)
+    return [(address, number) for address in socket.gethostbyname_ex(host)[2]]
+
+
+def _parse_number(text: str, valid: range) -> int:
+    with suppress(ValueError):
+        if int(text) in valid:
+            return int(text)
+    raise QueryError(f"expected a number from {valid[0]} to {valid[-1]}")
+
+
+def _create_hello(server_name: str) -> bytes:
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.set_alpn_protocols(PADDING)
+    sent = ssl.MemoryBIO()
+    with suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname=server_name).do_handshake()
+    return sent.read()
+
+
+def _get_series(targets: Mapping[str, Target]) -> dict[str, Series]:
+    return {name: each.series for name, each in targets.items()}
