@@ -20,6 +20,8 @@ class Counts:
     times_ms: Counter[float] = field(default_factory=Counter, repr=False)
     resets: int = 0
     """The TCP connections that were reset or cut, which the other end saw as a normal end."""
+    abandoned: int = 0
+    """The requests whose callers left before a response. ``requests`` doesn't include them."""
 
     @property
     def numbers(self) -> dict[str, int]:
@@ -30,6 +32,12 @@ class Counts:
     def error_share(self) -> float | None:
         """Return the share of failed requests, or None without requests. A stream can fail in a later window."""
         return self.errors / max(self.requests, self.errors) if self.requests or self.errors else None
+
+    @property
+    def abandoned_share(self) -> float | None:
+        """Return the share of abandoned requests, or None without any request."""
+        started = self.requests + self.abandoned
+        return self.abandoned / started if started else None
 
     def __add__(self, other: Counts) -> Counts:
         numbers = {name: value + getattr(other, name) for name, value in self.numbers.items()}
@@ -75,7 +83,9 @@ class Flow:
     received_bytes_per_second: float | None = None
     estimated_monthly_usd: float | None = None
     is_supplement: bool = False
-    """Whether this is only the failures that the serving proxies have counted for the callers."""
+    """Whether this is only what serving or unready proxies have counted for the callers."""
+    can_count_abandoned: bool = True
+    """False if a proxy runs meshkit 0.3.0 or earlier."""
 
     @property
     def key(self) -> tuple[str, int, str, str]:
@@ -122,6 +132,7 @@ def add_flows(flows: Sequence[Flow]) -> Flow:
         flows[0],
         state=next((each.state for each in flows if each.state != READY), READY),
         is_supplement=all(each.is_supplement for each in flows),
+        can_count_abandoned=all(each.can_count_abandoned for each in flows),
         is_chosen=any(each.is_chosen for each in flows),
         rtt_s=min((each.rtt_s for each in flows if each.rtt_s is not None), default=None),
         window=sum((each.window for each in flows), Counts()),

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from statistics import mean
 from typing import Literal
 
-from meshkit.base.errors import UnreachableError
+from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.kubernetes import is_ready
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose import proxy_status
+from meshkit.services.expose import proxy_names, proxy_status
 from meshkit.services.expose.flows import Counts, Flow, merge_flows
-from meshkit.services.expose.pod.names import COUNTERS
+from meshkit.services.expose.pod.names import COUNTERS, READY
 from meshkit.services.expose.pod.status import AvoidedPod, Outcomes
 from meshkit.services.expose.pod.view import Json
 
 POD_TIMEOUT_S = 6.0
+UNREADY_TIMEOUT_S = 3.0
+"""An unready proxy may hang for long, and then delays each sample by this time."""
+LATER_COUNTERS = {"resets": 0, "abandoned": 0}
+"""The counters that proxies of earlier releases lack."""
 START_S = 30.0
 """The age up to which a pod that has just become ready counts as new. An older pod may have served requests before."""
 
@@ -45,14 +50,21 @@ class Sample:
 
 
 def read_sample(context: Context, place: Place, side: Literal["flows", "served"] = "flows") -> Sample:
-    """Read all proxies of a namespace, including terminating ones. Raise MeshkitError if none can be read.
+    """Read a namespace's proxies, also terminating and unready ones. Raise MeshkitError if no ready one responds.
 
     ``side`` selects the requests that the namespace has sent, or those that its applications have served.
     """
-    pods = proxy_status.list_pods(context, place, ending=True)
-    readings, errors = call_all({pod: partial(_read_pod, context, place, pod, side) for pod in pods}, POD_TIMEOUT_S)
+    pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
+
+    def read(is_chosen: Callable[[Json], bool], timeout_s: float) -> tuple[dict[str, Reading], dict[str, MeshkitError]]:
+        names = [pod["metadata"]["name"] for pod in pods if is_chosen(pod)]
+        return call_all({name: partial(_read_pod, context, place, name, side) for name in names}, timeout_s)
+
+    readings, errors = read(is_ready, POD_TIMEOUT_S)
     if not readings:
         raise next(iter(errors.values()), UnreachableError("no proxy is ready", scope=str(place)))
+    unready, _ = read(_is_running_unready, UNREADY_TIMEOUT_S)  # a pod that is still starting doesn't respond
+    readings |= {pod: _keep_counters(reading) for pod, reading in unready.items()}
     running = proxy_status.list_pods(context, place) if errors else ()
     return Sample(context.clock.monotonic(), readings, {pod: errors[pod].text for pod in running if pod in errors})
 
@@ -107,6 +119,22 @@ class Meter:
         )
 
 
+def _is_running_unready(pod: Json) -> bool:
+    """Return whether a pod runs but fails its readiness probe, like a withdrawn proxy that still has connections.
+
+    The containers of a lost node's pod stay ready, although the pod doesn't.
+    """
+    containers = pod.get("status", {}).get("containerStatuses", ())
+    is_running = all("running" in each.get("state", {}) for each in containers)
+    return is_running and not is_ready(pod) and not all(each.get("ready") for each in containers)
+
+
+def _keep_counters(reading: Reading) -> Reading:
+    """Return an unready proxy's reading without its states, which don't apply to new connections."""
+    flows = tuple(replace(each, state=READY, is_chosen=False, rtt_s=None, is_supplement=True) for each in reading.flows)
+    return Reading(reading.clock_s, reading.uptime_s, flows)
+
+
 def _read_pod(context: Context, place: Place, pod: str, side: str) -> Reading:
     page = proxy_status.read_page(context, place, pod, "/traffic")
     try:
@@ -137,5 +165,6 @@ def _parse_flow(source: str, entry: Json) -> Flow:
         state=str(entry["state"]),
         is_chosen=bool(entry["weight"]),
         rtt_s=None if entry["rtt_s"] is None else float(entry["rtt_s"]),
-        total=Counts(**{name: int(({"resets": 0} | entry)[name]) for name in COUNTERS}, times_ms=times),
+        total=Counts(**{name: int((LATER_COUNTERS | entry)[name]) for name in COUNTERS}, times_ms=times),
+        can_count_abandoned="abandoned" in entry,
     )
