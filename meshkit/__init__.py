@@ -27,6 +27,7 @@ __all__ = [
     "ProbeReport",
     "ProvisionResult",
     "ReleaseStatus",
+    "RequestReport",
     "Result",
     "Rollout",
     "TrafficReport",
@@ -44,6 +45,7 @@ _MODULES = {
     "base.errors": "MeshkitError UnreachableError UsageError",
     "base.events": "Event",
     "services.expose.flows": "TrafficReport",
+    "services.expose.requests.listing": "RequestReport",
     "base.model.federation_state": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
     "probes.nodes.node_report": "NodeReport",
@@ -68,6 +70,7 @@ if TYPE_CHECKING:
     from meshkit.probes.outages.outage import Outage
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.flows import TrafficReport
+    from meshkit.services.expose.requests.listing import RequestReport
 else:
 
     def __getattr__(name: str) -> object:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.services.expose.flows import TrafficReport
+    from meshkit.services.expose.requests.listing import RequestReport
     from meshkit.services.expose.steering import Steering
 
 
@@ -213,6 +214,24 @@ class Mesh:
         with self._connect_for_exposures(partial=True) as (caller, context):
             known = load(context.federation, os.fspath(price_file), as_pairs(prices))
             return traffic.measure(caller, context, service, window_s, known)
+
+    def requests(self, service: str = "", *, since: Duration = "5m") -> RequestReport:
+        """Return the recent failed, abandoned and slow requests of an exposure (default: all), and what they share."""
+        from meshkit.api import traffic_requests
+
+        since_s = traffic_requests.parse_since(since)
+        with self._connect(partial=True) as (_, context):
+            return traffic_requests.read(context, service, since_s)
+
+    def follow_requests(
+        self, service: str = "", *, on_report: Callable[[RequestReport], object], since: Duration = "5m"
+    ) -> None:
+        """Call ``on_report`` every few seconds with the new requests, until it raises an exception."""
+        from meshkit.api import traffic_requests
+
+        since_s = traffic_requests.parse_since(since)
+        with self._connect(partial=True) as (_, context):
+            traffic_requests.follow(context, service, since_s, on_report)
 
     def probe(
         self,

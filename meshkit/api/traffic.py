@@ -5,14 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+from meshkit.api.traffic_selection import select
 from meshkit.base.config.duration import format_duration
-from meshkit.base.model.exposure import Place, split_all
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
-from meshkit.services.exports import reader
-from meshkit.services.expose import exposures, proxy_status
+from meshkit.services.expose import proxy_status
 from meshkit.services.expose.flows import TrafficReport, complete_flows
 from meshkit.services.expose.meter import Meter, read_sample
 from meshkit.services.expose.prices import Prices
@@ -25,12 +24,7 @@ STEP_S = 2.0
 
 def measure(caller: Caller, context: Context, service: str, window_s: float, prices: Prices) -> TrafficReport:
     """Count the traffic of one exposure, or of all. Namespaces that can't be read are part of the result."""
-    exports = reader.read(context)
-    context = exports.add_to(context)
-    chosen = split_all(context.federation.services)
-    if service:
-        members = [each for each in chosen if each.member and service in (each.traffic_name, each.dns_name)]
-        chosen = members or split_all([exposures.find(context.federation, service)])
+    context, chosen, unread_exports = select(context, service)
     names = {each.traffic_name for each in chosen}
     callers = {place for each in chosen for place in each.callers}
     # Only the serving proxies see that a server has reset a TCP connection.
@@ -48,8 +42,7 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
         last = _sample(context, meters)
     flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
     missing = {place: reason for place, reason in (first | last).items() if place in callers}
-    if not service or any(each.is_shared for each in chosen):
-        missing |= {Place(name, SHARED_NAMESPACE): error.text for name, error in exports.errors.items()}
+    missing |= {place: error.text for place, error in unread_exports.items()}
     return TrafficReport(
         window_s=window_s,
         flows=tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),

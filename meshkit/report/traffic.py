@@ -8,7 +8,7 @@ from meshkit.report.formatting import NOTHING, Table, format_duration, format_sh
 from meshkit.report.traffic_order import rank_flows, sort_flows
 from meshkit.services.expose.flows import Flow, TrafficReport
 
-COLUMNS = ("service", "from", "to", "state", "rate", "errors", "p50", "p99", "sent", "received")
+COLUMNS = ("service", "from", "to", "state", "rate", "errors", "abandoned", "p50", "p99", "sent", "received")
 
 
 def as_table(report: TrafficReport) -> Table:
@@ -27,6 +27,7 @@ def format_flow(flow: Flow) -> tuple[str, ...]:
         flow.state,
         format_rate(flow.requests_per_second, is_tcp=flow.protocol == "tcp"),
         format_share(flow.window.error_share),
+        format_share(flow.window.abandoned_share if flow.can_count_abandoned else None),
         format_duration(flow.median_s),
         format_duration(flow.p99_s),
         format_throughput(flow.sent_bytes_per_second),

@@ -45,8 +45,8 @@ def sort_flows(flows: Sequence[Flow], ranks: Mapping[Key, Rank]) -> list[Flow]:
 
 
 def is_failing(flow: Flow) -> bool:
-    """Return whether over 1% of the requests failed. Errors without any new request or connection count as 100%."""
-    return (flow.window.error_share or 0) > MAX_LOSS
+    """Return whether over 1% of the requests failed or were abandoned. Errors without a new request count as 100%."""
+    return (flow.window.lost_share or 0) > MAX_LOSS
 
 
 def _choose_group(flow: Flow, *, is_served: bool) -> Group:

@@ -21,6 +21,11 @@ def read_exposures(context: Context) -> ExposureSummary:
         with suppress(MeshkitError):  # keep the last known state
             shown = replace(known, federation=context.federation)
             shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
+    return examine_exposures(add_new_exposures(context))
+
+
+def add_new_exposures(context: Context) -> Context:
+    """Return a context with the exposures of the last update."""
     stored = current.federation if (current := context.state.identity()) else context.federation
     federation = context.federation.with_exposures_of(stored)
-    return examine_exposures(replace(context, federation=federation))
+    return replace(context, federation=federation)

@@ -69,7 +69,7 @@ def is_busy(flow: Flow) -> bool:
 
 def has_errors(flow: Flow) -> bool:
     """Return whether more than single requests fail."""
-    return thresholds.is_lossy(flow.window.errors, flow.window.requests)
+    return thresholds.is_lossy(flow.window.lost, flow.window.requests + flow.window.abandoned)
 
 
 def find_flows(clusters: Mapping[str, Cluster], now: float) -> tuple[Flow, ...]:

@@ -26,6 +26,7 @@ from meshkit.ui.views import matrix as matrix_view
 from meshkit.ui.views import overview as overview_view
 from meshkit.ui.views import path as path_view
 from meshkit.ui.views import releases as releases_view
+from meshkit.ui.views import requests as requests_view
 from meshkit.ui.views import services as services_view
 from meshkit.ui.views import traffic_map
 from meshkit.ui.watch import ClusterWatcher, Watcher
@@ -37,6 +38,7 @@ SHARE = 10
 
 DETAILS_S = 30.0
 """Seconds after which values that only one view needs are read again."""
+REQUESTS_S = 5.0
 
 # The maximum numbers of running and of waiting jobs, for actions and for reads.
 ACTIONS = (2, 8)
@@ -128,13 +130,13 @@ class ClusterPages:
         clusters = self._world.clusters
         return clusters[source].name, clusters[to].name
 
-    def _read(self, *key: str, read: Callable[[], Any]) -> Any:
+    def _read(self, *key: str, read: Callable[[], Any], every_s: float = DETAILS_S) -> Any:
         """Return a value that is read in the background, or an explanation while there is no value yet.
 
         If the value is old, return it and start to read it again.
         """
         job = self._reads.get(*key)
-        if job is None or (job.ended and self._world.now() - job.ended > DETAILS_S):
+        if job is None or (job.ended and self._world.now() - job.ended > every_s):
             self._reads.start(key, read)
         if job is None or (job.result is None and not job.error):
             return "Reading the clusters."
@@ -168,6 +170,7 @@ class LivePages(ClusterPages):
             "map": lambda name: traffic_map.create_cluster_view(self.get_overview(), name),
             "services": lambda: services_view.services(self.get_overview(), self._read_intentions()),
             "service": self._show_service,
+            "requests": self._show_requests,
             "intention": self._show_intention,
         }
 
@@ -180,6 +183,11 @@ class LivePages(ClusterPages):
         places = services_view.find_places(seen)[name]
         instances = self._read("instances", name, read=partial(self._watcher.read_instances, name, places))
         return services_view.service(seen, name, self._read_intentions(), instances)
+
+    def _show_requests(self, service: str, since: str = "5m") -> Markup:
+        read = partial(self._watcher.read_requests, service, requests_view.PERIODS[since])
+        found = self._read("requests", service, since, read=read, every_s=REQUESTS_S)
+        return requests_view.requests(service, since, found)
 
     def _show_intention(self, action: str, source: str, destination: str) -> Markup:
         wanted = self._get_intention(action, source, destination)

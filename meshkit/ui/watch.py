@@ -13,6 +13,7 @@ from itertools import chain
 from typing import Any, TypeVar
 from urllib.parse import quote
 
+from meshkit.api import traffic_requests
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.federation_state import DatacenterState
 from meshkit.clusters.cluster import Cluster
@@ -35,8 +36,9 @@ from meshkit.probes.outages.outage import index_by_series
 from meshkit.probes.outages.records import Records
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.series import Series
+from meshkit.services.expose.requests.listing import RequestReport
 from meshkit.ui.events import Event, parse_revision, parse_warning
-from meshkit.ui.exposures import read_exposures
+from meshkit.ui.exposures import add_new_exposures, read_exposures
 from meshkit.ui.history import DAY_S, History
 from meshkit.ui.nodes import NodeReader
 from meshkit.ui.outages import OutageReader
@@ -307,6 +309,13 @@ class Watcher(ClusterWatcher):
     def read_intentions(self) -> tuple[Intention, ...]:
         """Return all intentions in the order in which Consul evaluates them."""
         return service_intentions.list_intentions(self._context)
+
+    def read_requests(self, service: str, since_s: float) -> RequestReport:
+        """Return a Service's failed, abandoned and slow requests."""
+        context = add_new_exposures(self._context)
+        # The table of traffic has unique names, which commands refuse if another namespace exposes the same one.
+        full_names = {each.name: each.full_name for each in context.federation.exposures}
+        return traffic_requests.read(context, full_names.get(service, service), since_s)
 
     def read_instances(self, service: str, names: Sequence[str]) -> Mapping[str, tuple[Instance, ...]]:
         """Return a service's sidecars by datacenter. Omit datacenters that don't respond."""

@@ -53,7 +53,7 @@ pytestmark = pytest.mark.usefixtures("exposed")
 
 def test_table_adds_up_both_proxies(meshkit):
     lines = [" ".join(line.split()) for line in meshkit("traffic", "--price", "eks=0.01").out.splitlines()]
-    assert lines[1] == "backend:8080 aks eks ready 100 req/s 10.0% 70.5 ms 70.5 ms 0 B/s 2 MiB/s $51.33"
+    assert lines[1] == "backend:8080 aks eks ready 100 req/s 10.0% 0% 70.5 ms 70.5 ms 0 B/s 2 MiB/s $51.33"
     assert lines[-1].startswith("estimated egress cost: $51.33 per month")
 
 

@@ -24,7 +24,7 @@ class Page:
         """Return the services above the fold."""
         self.clock.now += after_s
         self.seen = create_overview(set_ports(self.world, *flows), self.seen)
-        return re.findall(r"<td>(port-\d+):80", list_flows(self.seen, self.seen.flows).partition("<details")[0])
+        return re.findall(r">(port-\d+):80", list_flows(self.seen, self.seen.flows).partition("<details")[0])
 
 
 @pytest.fixture

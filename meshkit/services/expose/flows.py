@@ -39,6 +39,17 @@ class Counts:
         started = self.requests + self.abandoned
         return self.abandoned / started if started else None
 
+    @property
+    def lost(self) -> int:
+        """Return the number of failed or abandoned requests."""
+        return self.errors + self.abandoned
+
+    @property
+    def lost_share(self) -> float | None:
+        """Return the share of failed or abandoned requests, or None without any request."""
+        started = max(self.requests, self.errors) + self.abandoned
+        return self.lost / started if started else None
+
     def __add__(self, other: Counts) -> Counts:
         numbers = {name: value + getattr(other, name) for name, value in self.numbers.items()}
         return Counts(**numbers, times_ms=self.times_ms + other.times_ms)

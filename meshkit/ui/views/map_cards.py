@@ -37,9 +37,9 @@ def describe(link: Link) -> tuple[str, str]:
     if link.broken:
         return _describe_broken(link)
     mark = "! " if link.kind == "degraded" else ""
-    if traffic and traffic.window.requests:
+    if traffic and (traffic.window.requests or traffic.window.abandoned):
         latency = format_duration(traffic.median_s or link.rtt_s)
-        return mark + _format_rate(link), f"{latency} · {format_share(traffic.window.error_share)} errors"
+        return mark + _format_rate(link), f"{latency} · {format_share(traffic.window.lost_share)} errors"
     if traffic and is_busy(traffic):
         return mark + _format_rate(link), rtt
     if mark:
@@ -128,7 +128,7 @@ def _list_services(seen: Overview, name: str) -> list[Row]:
         flows = [flow for flow in incoming if flow.service == service]
         state = flows[0].state if own == READY and flows and all(map(is_broken, flows)) else own
         rate = _format_rate(Link((), flows))
-        shares = [flow.window.error_share or 0 for flow in flows if is_failing(flow)]
+        shares = [flow.window.lost_share or 0 for flow in flows if is_failing(flow)]
         if state == READY and shares:
             rows.append(("degraded", service, f"{format_share(max(shares))} errors"))
         else:

@@ -12,6 +12,7 @@ from meshkit.report.traffic_order import Group, is_failing, sort_flows
 from meshkit.services.expose.flows import Flow
 from meshkit.services.expose.pod.names import DRAINED, READY
 from meshkit.ui.overview import Overview
+from meshkit.ui.views.requests import get_link
 
 MAX_FLOWS = 200
 NUMBERS = range(traffic.COLUMNS.index("rate"), len(traffic.COLUMNS))
@@ -42,6 +43,8 @@ def _create_row(flow: Flow) -> list[str]:
     cells = dict(zip(traffic.COLUMNS, traffic.format_flow(flow), strict=True))
     if flow.state not in (READY, DRAINED):
         cells["state"] = tag("b", cells["state"], class_="bad")
-    if is_failing(flow):
-        cells["errors"] = tag("b", cells["errors"], class_="bad")
+    for name, number in (("errors", flow.window.errors), ("abandoned", flow.window.abandoned)):
+        if number and is_failing(flow):
+            cells[name] = tag("b", cells[name], class_="bad")
+    cells["service"] = tag("a", cells["service"], href=get_link(flow.service), title="Show failed and slow requests")
     return list(cells.values())
