@@ -20,6 +20,7 @@ class FakeProxies:
         self._world = world
         self.states, self.refusals, self.status = {}, {}, {}
         self.pages = {
+            "/pods": {},
             "/request": {"status": 200, "error": "", "seconds": 0.07},
             "/traffic": {"clock_s": 0, "uptime_s": 0, "exports": {}, "flows": [], "served": []},
         }

@@ -87,6 +87,8 @@ def _create_export(exposure: Exposure, port: ExposedPort, datacenter: str) -> Ex
         jwt=asdict(exposure.jwt) if exposure.jwt else None,
         has_alternative=len(exposure.sources) > 1,
     )
+    if port.protocol == "http" and exposure.dns_name != exposure.traffic_name:  # the Host of direct requests
+        export["hostname"] = exposure.dns_name
     if exposure.member:
         export["service"] = ""
         export["member"] = Member(service=exposure.service_key, hostname=exposure.pod_hostname)

@@ -11,7 +11,7 @@ from meshkit.base.pod import prometheus
 from meshkit.base.pod.errors import RequestError
 from meshkit.base.pod.server import Handler, Page, Server, create_json_page, create_text_page
 from meshkit.base.pod.tasks import count_failures
-from meshkit.services.expose.pod import counters, health, hop_results, hop_tests, withdrawal
+from meshkit.services.expose.pod import counters, direct_tests, health, hop_results, hop_tests, withdrawal
 from meshkit.services.expose.pod.agent import Agent
 from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNREACHABLE
 from meshkit.services.expose.pod.state import Snapshot
@@ -38,11 +38,12 @@ class PageServer(Server):
             "/routes": self._get_routes,
             withdrawal.PAGE: self._get_reach,
         }
-        local = {
+        local: dict[str, Handler] = {
             "/status": self._get_status,
             "/traffic": self._get_traffic,
             "/request": self._send_request,
             hop_results.PAGE: self._test_hops,
+            direct_tests.PAGE: direct_tests.DirectTester(agent.state),
         }
         super().__init__(("", AGENT_PORT), {path: partial(_call, each) for path, each in public.items()})
         self.local_pages = {path: partial(_call, each) for path, each in local.items()}

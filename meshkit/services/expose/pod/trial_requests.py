@@ -6,23 +6,27 @@ import select
 import socket
 import time
 from contextlib import closing, suppress
-from http.client import HTTPConnection, HTTPException, HTTPResponse
+from http.client import HTTP_PORT, HTTPConnection, HTTPException, HTTPResponse
 from typing import Any
 
+from meshkit.base.pod.errors import QueryError
 from meshkit.base.pod.transport import limit_responses
 from meshkit.base.protocols import blocking, catalog
+from meshkit.base.protocols.headers import Fields, override
 from meshkit.base.protocols.steps import Hello
 from meshkit.services.expose.pod import lookups
 from meshkit.services.expose.pod.names import CLOSED, ERROR_HEADER, PROXY, REFUSAL, SERVICE_HEADER, TUNNEL_PORT
+from meshkit.services.expose.pod.timed_calls import REQUEST_S
 from meshkit.services.expose.pod.view import Import, Json
 
-REQUEST_S = 3.0
 LISTEN_S = 0.5
 GREETER_S = 2.0
 """The time to wait for a greeting before a second connection opens: on any port, and on the usual ports of greeters."""
 
 HELLO = Hello(client=PROXY)
 GRPC = {"content-type": "application/grpc", "te": "trailers"}
+GRPC_PATH = "/grpc.health.v1.Health/Check"
+EMPTY_MESSAGE = "\0" * 5
 
 
 class TunnelResponse(HTTPResponse):
@@ -34,11 +38,26 @@ class TunnelResponse(HTTPResponse):
         self.fp = connection.makefile("rb", buffering=0)  # type: ignore[assignment]
 
 
+def format_request(hostname: str, port: int, protocol: str, path: str, headers: Fields = ()) -> str:
+    """Return a GET request for an encoded path, or gRPC's health check."""
+    defaults = {"Host": hostname if port == HTTP_PORT else f"{hostname}:{port}", "User-Agent": PROXY}
+    start = f"GET {path}"
+    body = ""
+    if protocol == "grpc":
+        start = f"POST {GRPC_PATH}"
+        body = EMPTY_MESSAGE
+        defaults |= GRPC | {"Content-Length": str(len(body))}
+    lines = (f"{name}: {value}" for name, value in override(defaults.items(), headers))
+    return "\r\n".join((f"{start} HTTP/1.1", *lines, "", body))
+
+
 def send_request(port: Import, path: str) -> Json:
     """Call an import through its Service. ``error`` is empty if the application responded.
 
     For TCP, ``greeting`` is the protocol of a server that has spoken first.
     """
+    if not path.startswith("/"):  # a whole URL would name another host
+        raise QueryError("path must start with /")
     began = time.monotonic()
     try:
         with closing(HTTPConnection(port["hostname"], port["port"], timeout=REQUEST_S)) as connection:
@@ -47,7 +66,7 @@ def send_request(port: Import, path: str) -> Json:
             if port["protocol"] == "tcp":
                 return _test_connection(port, connection.sock, began)
             if port["protocol"] == "grpc":
-                connection.request("POST", "/grpc.health.v1.Health/Check", bytes(5), GRPC)
+                connection.request("POST", GRPC_PATH, EMPTY_MESSAGE, GRPC | {"User-Agent": PROXY})
             else:
                 connection.request("GET", path, headers={"User-Agent": PROXY})
             limit_responses(connection, time.monotonic() + REQUEST_S)

@@ -81,6 +81,7 @@ class Export(TypedDict):
     callers: dict[str, str]
     jwt: Json | None
     has_alternative: bool
+    hostname: NotRequired[str]
     member: NotRequired[Member]
     affinity: NotRequired[bool]
     keeps_failing_pods: NotRequired[bool]

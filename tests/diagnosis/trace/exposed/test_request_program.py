@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from meshkit.diagnosis.trace.exposed.pod import request_program
+from meshkit.services.expose.pod import timed_calls
 
 
 def send_header_slowly(server):
@@ -17,7 +18,7 @@ def send_header_slowly(server):
 
 
 def test_slow_headers_do_not_extend_timeout(monkeypatch):
-    monkeypatch.setattr(request_program, "TIMEOUT_S", 0.5)
+    monkeypatch.setattr(timed_calls, "REQUEST_S", 0.5)
     with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
         pool.submit(send_header_slowly, server)
         answer = request_program.send(b"GET / HTTP/1.1\r\n\r\n", f"127.0.0.1:{server.getsockname()[1]}")

@@ -7,7 +7,7 @@ import pytest
 
 from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.pod import connect_program, request_program
-from meshkit.services.expose.pod import lookups, trial_requests
+from meshkit.services.expose.pod import lookups, timed_calls, trial_requests
 
 CALLS = {
     "agent": lambda: trial_requests.send_request({"hostname": "web", "port": 80, "protocol": "http"}, "/"),
@@ -28,4 +28,4 @@ def test_call_ends_while_lookup_hangs(monkeypatch, name):
 
 
 def test_commands_wait_longer_than_lookup_and_connection():
-    assert lookups.TIMEOUT_S + request_program.TIMEOUT_S < connections.CONNECT_S
+    assert lookups.TIMEOUT_S + timed_calls.REQUEST_S < connections.CONNECT_S

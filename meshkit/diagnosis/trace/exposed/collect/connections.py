@@ -1,38 +1,71 @@
-"""Open test connections from the pods of proxies."""
+"""Open test connections from the pods of proxies. Only proxies up to 0.3.0 need exec for that."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Collection, Sequence
+from functools import partial
+from http import HTTPStatus
 from time import monotonic
+from urllib.parse import urlencode
 
-from meshkit.base.errors import MeshkitError
+from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.process.repeats import repeated
+from meshkit.clusters.concurrent_calls import call_all, call_each
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.mesh.federation.context import Context
-from meshkit.services.expose.pod.names import REFUSAL
+from meshkit.services.expose.pod import direct_tests
+from meshkit.services.expose.pod.connection_series import MAX_COUNT, Series
+from meshkit.services.expose.pod.names import AGENT_PORT, REFUSAL
 from meshkit.services.expose.pod.view import Json, View
 from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES
 
 CONNECT_S = 20.0
-MAX_ADDRESSES = 10
+CALL_FILES = (
+    "meshkit/base/pod/transport.py",
+    "meshkit/services/expose/pod/lookups.py",
+    "meshkit/services/expose/pod/names.py",
+    "meshkit/services/expose/pod/timed_calls.py",
+    *GREETING_FILES,
+)
 PROGRAM = Program(
     name="connect",
     module="meshkit.diagnosis.trace.exposed.pod.connect_program",
-    files=(
-        "meshkit/diagnosis/trace/exposed/pod/connect_program.py",
-        "meshkit/services/expose/pod/lookups.py",
-        *GREETING_FILES,
-    ),
+    files=("meshkit/diagnosis/trace/exposed/pod/connect_program.py", *CALL_FILES),
 )
 
 
+class OldProxyError(UnreachableError):
+    """A proxy lacks the page for direct tests."""
+
+
 def connect_to_applications(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, dict[str, str]]:
-    """Connect to the first ready addresses of exported ports. Return the results by port and address."""
-    addresses = read_addresses(context, side, keys)
-    results = connect(context, side, {address for each in addresses.values() for address in each})
-    return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+    """Connect to the first ready addresses of exported ports. Return the results by port and address.
+
+    Leave out the ports that the proxy's status lacks, because another cause reports an outdated proxy.
+    """
+    pod = side.ready[0]
+    known = side.pages[pod]["exports"] if pod in side.pages else [each["key"] for each in side.config["exports"]]
+    served = [key for key in known if key in keys]
+    try:
+        pages = call_each(partial(read_tests, context, side, pod), served, limit=direct_tests.MAX_PAGES)
+    except OldProxyError:
+        addresses = read_addresses(context, side, keys)
+        results = _connect_by_exec(context, side, {address for each in addresses.values() for address in each})
+        return {key: {address: results[address] for address in each} for key, each in addresses.items()}
+    return {key: _describe(page) for key, page in zip(served, pages, strict=True)}
+
+
+def connect_repeatedly(
+    context: Context, side: Proxies, key: str, count: int = MAX_COUNT
+) -> tuple[dict[str, dict[str, Series]], dict[str, MeshkitError]]:
+    """Open ``count`` connections from each ready proxy to each of the first ready pods of an HTTP port.
+
+    Return the results by proxy and ``HOST:PORT``, and the errors by proxy. Proxies refuse TCP ports and outside hosts.
+    """
+    read = partial(read_tests, context, side, key=key, test=direct_tests.SERIES, count=str(count))
+    return call_all({pod: partial(read, pod) for pod in side.ready}, CONNECT_S)
 
 
 def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
@@ -42,17 +75,63 @@ def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> di
         "endpointslices.v1.discovery.k8s.io", namespace, selector="kubernetes.io/service-name"
     )
     view = View(config=side.config, slices=slices)
-    addresses = {}
-    for each in view.exports:
-        if each["key"] in keys:
-            found = [(each["host"], each["port"])] if each["host"] else view.find_endpoints(each)
-            addresses[each["key"]] = [f"{host}:{port}" for host, port in found[:MAX_ADDRESSES]]
-    return addresses
+    return {each["key"]: direct_tests.list_addresses(view, each) for each in view.exports if each["key"] in keys}
+
+
+def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
+    """Connect from a ready proxy to one import: to its name, or to the addresses of its Service and its proxies."""
+    key, to = _find_import(side, addresses)
+    pod = side.ready[0]
+    try:
+        results = _describe(read_tests(context, side, pod, key, to=to))
+    except OldProxyError:
+        return _connect_by_exec(context, side, addresses)
+    if missing := sorted(set(addresses) - results.keys()):
+        raise create_untested_error(side, missing)
+    return {address: results[address] for address in addresses}
+
+
+def read_tests(context: Context, side: Proxies, pod: str, key: str, **query: str) -> Json:
+    """Let a proxy's agent test a port. Return the results by address, or raise OldProxyError or another error."""
+    place = side.place
+    path = f"{direct_tests.PAGE}?{urlencode({'key': key, **query})}"
+    try:
+        status, body = context.kube[place.datacenter].pod_get(pod, place.namespace, AGENT_PORT, path)
+        if status == HTTPStatus.OK:
+            return dict(json.loads(body))
+    except (ValueError, TypeError, NotFoundError) as error:
+        raise UnreachableError(f"can't read the response of pod {pod}", scope=str(place)) from error
+    if status == HTTPStatus.NOT_FOUND:
+        hint = "upgrade the proxies: meshkit federate"
+        raise OldProxyError(f"pod {pod} is too old for this test", hint=hint, scope=str(place))
+    raise MeshkitError(f"pod {pod} refused the test: {body}", scope=str(place))
+
+
+def create_untested_error(side: Proxies, addresses: Collection[str]) -> MeshkitError:
+    """Return the error for addresses that Kubernetes lists, but that the proxy has not read."""
+    text = f"can't test {', '.join(addresses)}, because the proxy has other addresses for this port"
+    return MeshkitError(text, hint="look for outdated proxies: meshkit check", scope=str(side.place))
+
+
+def _find_import(side: Proxies, addresses: Collection[str]) -> tuple[str, str]:
+    """Return the port's key and the page's name for these addresses, because an agent accepts no address."""
+    for port in View(config=side.config).imports:
+        if f"{port['hostname']}:{port['port']}" in addresses:
+            return port["key"], direct_tests.IMPORT
+        if any(f"{pod.address}:{port['listen']}" in addresses for pod in side.pods):
+            return port["key"], direct_tests.ENTRANCES
+    raise create_untested_error(side, addresses)
+
+
+def _describe(results: Json) -> dict[str, str]:
+    return {
+        address: f"{REFUSAL}{each['refusal']}" if "refusal" in each else each["error"] or CONNECTED
+        for address, each in results.items()
+    }
 
 
 @repeated
-def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
-    """Open and close a connection from a ready proxy to each ``HOST:PORT``. Return the results by address."""
+def _connect_by_exec(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
     if not addresses:
         return {}
     results = run_program(context, side, PROGRAM, addresses, arguments=(CONNECTED, REFUSAL))

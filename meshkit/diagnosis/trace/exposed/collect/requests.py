@@ -3,34 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.base.process.repeats import repeated
-from meshkit.base.protocols.headers import override
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.exposed.collect import connections
 from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, ExposedPath, Proxies, has_failed
-from meshkit.diagnosis.trace.plain.arguments import DEFAULT_PORTS, encode_path
+from meshkit.diagnosis.trace.plain.arguments import encode_path
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status
-from meshkit.services.expose.pod.names import PROXY
-from meshkit.services.expose.pod.trial_requests import GRPC, LISTEN_S
+from meshkit.services.expose.pod import direct_tests
+from meshkit.services.expose.pod.trial_requests import LISTEN_S, format_request
 from meshkit.services.expose.pod.view import Json
 
 PROGRAM = Program(
     name="request",
     module="meshkit.diagnosis.trace.exposed.pod.request_program",
-    files=(
-        "meshkit/base/pod/transport.py",
-        "meshkit/diagnosis/trace/exposed/pod/request_program.py",
-        "meshkit/services/expose/pod/lookups.py",
-        "meshkit/services/expose/pod/names.py",
-    ),
+    files=("meshkit/diagnosis/trace/exposed/pod/request_program.py", *connections.CALL_FILES),
 )
-EMPTY_MESSAGE = "\0" * 5
 
 
 @dataclass(frozen=True)
@@ -42,16 +36,8 @@ class Request:
 
     def format(self, path: ExposedPath) -> str:
         """Return the request that the proxies' agents send, with the user's headers."""
-        host = path.exposure.dns_name if path.port.port == DEFAULT_PORTS["http"] else path.address
-        defaults = {"Host": host, "User-Agent": PROXY}
-        start = f"GET {encode_path(self.path)}"
-        body = ""
-        if path.port.protocol == "grpc":
-            start = "POST /grpc.health.v1.Health/Check"
-            body = EMPTY_MESSAGE
-            defaults |= GRPC | {"Content-Length": str(len(body))}
-        lines = (f"{name}: {value}" for name, value in override(defaults.items(), self.headers))
-        return "\r\n".join((f"{start} HTTP/1.1", *lines, "", body))
+        port = path.port
+        return format_request(path.exposure.dns_name, port.port, port.protocol, encode_path(self.path), self.headers)
 
 
 def call_import(context: Context, evidence: ExposedEvidence, request: Request) -> Json:
@@ -97,7 +83,25 @@ def call_pods(context: Context, evidence: ExposedEvidence, request: Request) -> 
 def send(
     context: Context, side: Proxies, path: ExposedPath, request: Request, addresses: Collection[str]
 ) -> dict[str, Json]:
-    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address."""
+    """Send a request from a ready proxy to each ``HOST:PORT``, or for TCP only connect. Return answers by address.
+
+    Only the user's headers and proxies up to 0.3.0 need exec.
+    """
+    if not request.headers or path.port.protocol == "tcp":
+        with suppress(connections.OldProxyError):
+            return _ask_agent(context, side, path, request, addresses)
     if path.port.protocol == "tcp":
         return connections.run_program(context, side, connections.PROGRAM, addresses)
     return connections.run_program(context, side, PROGRAM, addresses, request=request.format(path))
+
+
+def _ask_agent(
+    context: Context, side: Proxies, path: ExposedPath, request: Request, addresses: Collection[str]
+) -> dict[str, Json]:
+    """Return the answers of these addresses. A pod that has just ended has none."""
+    to = direct_tests.IMPORT if path.address in addresses and side.place == path.caller else direct_tests.PODS
+    query = {"to": to, "test": direct_tests.CALL, "path": encode_path(request.path)}
+    found = connections.read_tests(context, side, side.ready[0], path.key, **query)
+    if found.keys().isdisjoint(addresses):
+        raise connections.create_untested_error(side, addresses)
+    return {address: found[address] for address in addresses if address in found}
