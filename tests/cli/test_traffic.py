@@ -90,3 +90,38 @@ def test_resets_of_servers_count_for_their_callers(meshkit, cut):
         ("eks", 0, 0),
     ]
     assert "backend:8080 from aks to eks: connections that were reset or cut" in meshkit("traffic").out
+
+
+def change_flows(cluster, change):
+    """Pass each flow of a cluster's proxies through a function, which also gets the pod's name."""
+    pod_get = cluster.pod_get
+
+    def answer(pod, *arguments):
+        status, body = pod_get(pod, *arguments)
+        page = json.loads(body)
+        return status, json.dumps(page | {"flows": [change(pod, each) for each in page["flows"]]})
+
+    cluster.pod_get = answer
+
+
+def test_abandoned_requests_have_a_column_and_a_hint(world, meshkit):
+    change_flows(world.clusters["eks"], lambda _, flow: flow | {"errors": 0, "abandoned": flow["requests"]})
+    change_flows(
+        world.clusters["aks"], lambda _, flow: {k: flow[k] for k in flow.keys() - {"abandoned"}} | {"errors": 0}
+    )
+    result = meshkit("traffic", "backend")
+    lines = [" ".join(line.split()) for line in result.out.splitlines()]
+    assert lines[1].startswith("backend:8080 eks eks ready 100 req/s 0% 50.0% ")
+    assert lines[2].startswith("backend:8080 aks eks ready 100 req/s 0% - ")  # as with proxies of 0.3.0
+    assert "meshkit traffic backend --requests" in result.err
+
+
+def test_withdrawn_proxy_adds_its_traffic_but_not_its_state(world, meshkit):
+    cluster = world.clusters["aks"]
+    labels = cluster.list("Pod", "web")[0]["metadata"]["labels"]
+    metadata = {"name": "meshkit-proxy-withdrawn", "namespace": "web", "labels": labels}
+    status = {"phase": "Running", "containerStatuses": [{"ready": False, "state": {"running": {}}}]}
+    cluster.put({"kind": "Pod", "metadata": metadata, "status": status})
+    change_flows(cluster, lambda pod, flow: flow | {"state": "unreachable"} if pod == metadata["name"] else flow)
+    flow = json.loads(meshkit("traffic", "-o", "json").out)["flows"][0]
+    assert (flow["state"], flow["requests_per_second"]) == ("ready", 150)

@@ -112,6 +112,7 @@ NO_APPLICATION = "application unreachable"
 COUNTERS = {
     "requests": "Requests that got a response or failed. For TCP, connections.",
     "errors": "Requests that failed in the network or in the server.",
+    "abandoned": "Requests that their callers ended before any response.",
     "resets": "TCP connections that were reset or cut, which the other end saw as a normal end.",
     "sent_bytes": "Bytes sent to the serving cluster, before encryption.",
     "received_bytes": "Bytes received from the serving cluster, after decryption.",
