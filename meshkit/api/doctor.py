@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from meshkit.api.results import CheckReport
+from meshkit.base import denials
 from meshkit.diagnosis.health import doctor
 from meshkit.mesh.federation.context import Context
 
@@ -10,4 +11,6 @@ from meshkit.mesh.federation.context import Context
 def examine(context: Context) -> CheckReport:
     """Run all checks, trace all paths and check every service."""
     found = doctor.examine(context, follow_up=True)
+    if not found.is_complete:
+        denials.require_none(found.unavailable)
     return CheckReport(found.healthy, found.issues, deep=found)

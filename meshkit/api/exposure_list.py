@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 
 from meshkit.api.results import ExposedService
+from meshkit.base import denials
 from meshkit.base.config import proxy_settings
 from meshkit.base.events import Note
 from meshkit.base.model.exposure import Exposure
+from meshkit.base.model.federation_state import ListedProblem
 from meshkit.clusters.concurrent_calls import call_together
 from meshkit.diagnosis.health.evaluator import evaluate_exposures
 from meshkit.diagnosis.trace.exposed import summary
@@ -24,11 +27,17 @@ from meshkit.services.expose.proxy_config import find_places
 
 Paths = Sequence[ExposedEvidence]
 
+NOT_READABLE = "not readable"
+PARTLY_READABLE = "partly readable"
+"""The state of a datacenter without a problem in those parts of its paths that the user may read."""
+
 
 def list_services(context: Context) -> tuple[ExposedService, ...]:
     """Return all exposures and exported Services."""
     context = reader.add_exports(context, with_problems=True)
     copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
+    if _is_hidden(paths):
+        denials.raise_first(error for each in paths for error in each.source.unavailable.values())
     for error in copies.errors.values():
         context.observe(Note(f"can't read the proxies: {error.message}"))
     by_exposure = defaultdict(list)
@@ -38,6 +47,22 @@ def list_services(context: Context) -> tuple[ExposedService, ...]:
         _describe(context, each, by_exposure[each.name], copies.newest.weights.get(each.name, {}))
         for each in context.federation.services
     )
+
+
+def _is_hidden(paths: Paths) -> bool:
+    """Return whether the user may read none of the proxies on these paths."""
+    sides = [side for each in paths for side in (each.source, each.destination)]
+    return bool(sides) and all(
+        not side.pages and any(map(denials.is_denial, side.unavailable.values())) for side in sides
+    )
+
+
+def _list_problems(paths: Paths) -> tuple[ListedProblem, ...]:
+    """Return the problems, with only the first missing permission."""
+    found = summary.summarize(paths)
+    denied = [name for name, why in found.unavailable.items() if denials.is_denial(why)]
+    unavailable = {name: why for name, why in found.unavailable.items() if name not in denied[1:]}
+    return evaluate_exposures(replace(found, unavailable=unavailable))
 
 
 def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mapping[str, int]) -> ExposedService:
@@ -69,7 +94,7 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         },
         headless=exposure.headless,
         members=members,
-        problems=evaluate_exposures(summary.summarize(paths)),
+        problems=() if _is_hidden(paths) else _list_problems(paths),
         exported=exposure.is_shared,
         session_affinity=exposure.affinity,
         avoid_failing_pods=not exposure.keeps_failing_pods,
@@ -78,6 +103,8 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
 
 def _get_states(exposure: Exposure, paths: Paths, members: Mapping[str, str]) -> dict[str, str]:
     """Return the states by datacenter. Proxies report a host without an alternative as ready, without testing it."""
+    if _is_hidden(paths):
+        return dict.fromkeys(exposure.datacenters, NOT_READABLE)
     if exposure.headless:
         return {name: _get_best_state(exposure, members, name) for name in exposure.datacenters}
     states = _read_states(exposure, paths)
@@ -114,5 +141,5 @@ def _read_states(exposure: Exposure, paths: Paths) -> dict[str, str]:
         if found.broken and state in (READY, "unknown"):
             states[name] = BROKEN
         elif found.unavailable and state == READY:
-            states[name] = "unknown"
+            states[name] = PARTLY_READABLE if all(map(denials.is_denial, found.unavailable.values())) else "unknown"
     return states

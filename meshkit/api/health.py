@@ -13,7 +13,7 @@ from meshkit.diagnosis.health import reader
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.trace import issues
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.rotation import unfinished
+from meshkit.mesh.federation.state import unfinished
 
 
 def read_status(context: Context) -> FederationState:
@@ -21,6 +21,7 @@ def read_status(context: Context) -> FederationState:
     observation, programs = call_together(
         partial(reader.read_federation, context), partial(program_versions.read, context, context.clusters)
     )
+    observation.require_permissions()
     state = evaluate(observation)
     return replace(
         state,
@@ -32,6 +33,8 @@ def read_status(context: Context) -> FederationState:
 
 def check(context: Context) -> CheckReport:
     """Run all checks."""
-    state = evaluate(reader.read_federation(context))
+    observation = reader.read_federation(context)
+    observation.require_permissions()
+    state = evaluate(observation)
     found = issues.merge_issues((), (), [issues.Checked(result, frozenset()) for result in state.checks])
     return CheckReport(state.healthy, found, state.checks)

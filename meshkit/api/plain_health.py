@@ -16,6 +16,7 @@ def read_plain_status(caller: Caller, choice: ClusterChoice) -> FederationState:
     """Return the evaluated state of clusters without a federation."""
     found = choice.connect_to_agents(caller)
     observation = reader.read_plain(found.session, found.clusters, found.errors, choice.options)
+    observation.require_permissions()
     if choice.namespace and not observation.schedules:
         _require_namespace(found.session, choice.namespace)
     return evaluate(observation)

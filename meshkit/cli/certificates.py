@@ -63,7 +63,7 @@ def certificates(
         if expiring_within
         else None
     )
-    with federation.open() as context:
+    with federation.read() as context:
         found, errors = list_certificates(context)
         now = context.clock.now()
     found.sort(key=lambda each: (each.not_after, each.datacenter, each.owner))

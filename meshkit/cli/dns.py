@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base import denials
 from meshkit.base.config.duration import parse_timeout
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import console, exit_codes
@@ -51,10 +52,11 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
     """
     from meshkit.mesh.federation.dns import configuration, forwarding
 
-    with federation.open() as opened:
+    with federation.read() as opened:
         found = opened.each(
             lambda dc: (configuration.read(opened.kube[dc.name], dc), forwarding.find_failure(opened, dc))
         )
+    denials.require_none((f"the DNS answers in {name}", why) for name, (_, why) in found.items())
     if output == "json":
         keys = ("datacenter", "state", "configuration", "address", "resolves", "reason")
         rows = [(name, seen.state, seen.name, seen.address, not why, why) for name, (seen, why) in found.items()]

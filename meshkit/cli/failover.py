@@ -87,7 +87,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
     """
     from meshkit.mesh.federation import service_failover
 
-    with federation.open() as opened:
+    with federation.read() as opened:
         found = service_failover.list_failovers(opened)
     if output == "json":
         console.print_json([vars(each) | {"datacenters": list(each.datacenters)} for each in found])

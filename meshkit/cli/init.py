@@ -47,7 +47,9 @@ def init(
     if clusters:
         typer.echo(template(clusters, find_context), nl=False)
     elif federation.name or federation.contexts or lookup.find_everywhere("", note=note):
-        typer.echo(dump(federation.find()[0]), nl=False)
+        found, state = federation.find()
+        state.require_complete()
+        typer.echo(dump(found), nl=False)
     else:
         typer.echo(template(EXAMPLE_CLUSTERS), nl=False)
         console.say("found no federation, so this is a template. Replace aks and eks with your kubeconfig contexts")

@@ -94,6 +94,12 @@ class ExistingFederation:
         ):
             yield context
 
+    @contextmanager
+    def read(self) -> Iterator[Context]:
+        """Connect to the federation for a command that changes nothing."""
+        with terminal.attend() as caller, self.choice.read(caller) as context:
+            yield context
+
     @property
     def choice(self) -> FederationChoice:
         """Return the options for the search for the federation."""

@@ -48,7 +48,7 @@ def support_bundle(
 
     since_s = duration.parse_option("--since", since, MIN_S, MAX_S)
     _check(file)
-    with federation.open() as opened:
+    with federation.read() as opened:
         written = support_bundles.write(opened, since_s, file)
     typer.echo(str(written))
 

@@ -93,7 +93,8 @@ def _create_pages(
             raise UsageError("--allow-changes needs a federation, which has intentions", hint="remove --allow-changes")
         with terminal.attend(timeout=TIMEOUT_S) as caller:
             return plain.create_pages(choice.connect_to_agents(caller), choice.options)
-    found, state = clusters.find(partial=True)
+    with terminal.attend() as caller:
+        found, state = clusters.choice.find_for_reading(caller, partial=True)
     context = stack.enter_context(connections.connect_permanently(found, state, TIMEOUT_S))
     world = World(found)
     watcher = Watcher(world, context)

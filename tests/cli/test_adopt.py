@@ -15,6 +15,7 @@ from meshkit.mesh.federation import future_certificates, runner, shared_state
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.mesh.pki.material import GossipKey
+from meshkit.mesh.pki.series import find_end
 
 Meshkit = Callable[..., Any]
 
@@ -82,7 +83,8 @@ def test_adopted_servers_get_keeper_and_future_certificates_of_their_ca(meshkit,
     for dc in installed.federation.datacenters:
         cluster = installed.clusters[dc.name]
         assert cluster.get(Ref("Deployment", "mesh-keeper", "consul"))
-        assert future_certificates.read_end(cluster, dc, theirs.authority.certificate_pem, now).year == now.year + 5
+        series = future_certificates.read(cluster, dc)
+        assert find_end(series.dump(), theirs.authority.certificate_pem, now).year == now.year + 5
         assert json.loads(installed.wan.values(dc.name)["server"]["extraConfig"])["auto_reload_config"]
 
 

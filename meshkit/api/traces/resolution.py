@@ -8,15 +8,17 @@ from dataclasses import replace
 
 from meshkit.api.traces import short_names
 from meshkit.api.traces.paths import PlainPath, TracePath
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UsageError
-from meshkit.base.model.federation import Federation
+from meshkit.base.model.federation import DEFAULT_NAMESPACE, Federation
 from meshkit.base.process import invocation
+from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.diagnosis.trace.arguments.readings import Arguments
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, TraceOptions
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import lookup
+from meshkit.mesh.federation.desired import discover, lookup
 from meshkit.mesh.federation.desired.discover import IncompleteSearchError
 from meshkit.mesh.federation.desired.lookup import FederationChoice
 from meshkit.mesh.federation.state.state_directory import State
@@ -47,7 +49,7 @@ def resolve(
     if options != TraceOptions(options.path, headers=options.headers):
         hint = "remove the other options, or trace from CONTEXT/NAMESPACE/WORKLOAD to a URL"
         raise UsageError("traces through a federation support only --path, --header and --by-name", hint)
-    with caller.connect(federation, state) as context:
+    with denials.explain(), caller.connect(federation, state) as context:
         yield federated.resolve(context, arguments)
 
 
@@ -73,7 +75,7 @@ def resolve_plain(arguments: Arguments, contexts: Sequence[str], namespace: str 
 
 def _require_federation(caller: Caller, choice: FederationChoice) -> tuple[Federation, State]:
     try:
-        return choice.find(caller, partial=True)
+        return choice.find_for_reading(caller, partial=True)
     except (UsageError, IncompleteSearchError) as error:
         is_missing = isinstance(error, IncompleteSearchError) or error.code == "state_unavailable"
         if is_missing and not choice.name:
@@ -88,18 +90,34 @@ def _find_federation(caller: Caller, choice: FederationChoice, arguments: Argume
     cluster = arguments.source.prefix
     if choice.name or short_names.is_datacenter(cluster):
         try:
-            return choice.find(caller, partial=True)
-        except MeshkitError:
-            if choice.name or not choice.contexts:  # --context may name a cluster outside the federation
+            return choice.find_for_reading(caller, partial=True)
+        except MeshkitError as error:
+            # A trace from a workload needs no rights to the federation. --context may name a cluster outside it.
+            can_be_plain = arguments.has_workload if denials.is_denial(error) else bool(choice.contexts)
+            if choice.name or not can_be_plain:
                 raise
             return None
     contexts = []
     with suppress(UsageError):  # a datacenter can have another name than its context
         contexts.append(short_names.require_context(cluster))
-    with suppress(MeshkitError):
+    try:
         if not contexts or lookup.find_common(contexts, choice.namespace):
-            return choice.find(caller, partial=True)
+            return choice.find_for_reading(caller, partial=True)
+    except MeshkitError as error:
+        if not arguments.has_workload and denials.is_denial(error):
+            raise
+    if not arguments.has_workload:
+        _require_search(cluster, contexts, choice)
     return None
+
+
+def _require_search(cluster: str, contexts: Sequence[str], choice: FederationChoice) -> None:
+    """Raise the missing permission that hides whether the source means ``DATACENTER/NAMESPACE``."""
+    if contexts or short_names.is_cluster(cluster):
+        searched = contexts or [entry.name for entry in read_contexts()]
+        _, errors = discover.read_markers(clients.open_unasked, searched, choice.namespace or DEFAULT_NAMESPACE)
+        with denials.explain():
+            denials.raise_first(errors.values())
 
 
 def _replace_datacenters(federation: Federation, arguments: Arguments) -> Arguments:

@@ -77,7 +77,7 @@ def _is_short_in_clusters(
         if start.namespace and not _has_pods(home, start.namespace):
             return has_kind
     except MeshkitError:  # if no federation applies, the trace reports this error
-        return not _is_cluster(start.namespace) and not _has_federation((), choice, prefixes)
+        return not is_cluster(start.namespace) and not _has_federation((), choice, prefixes)
     contexts = [home, *map(find_context, filter(is_context, (*choice.contexts, *prefixes)))]
     return not _has_federation(contexts, choice, prefixes)
 
@@ -85,7 +85,7 @@ def _is_short_in_clusters(
 def _check_prefix(short: ShortName, context: str, namespace: str) -> None:
     """Raise UsageError for ``CLUSTER/NAME``, which looks like ``NAMESPACE/NAME``. ``namespace`` is for the hint."""
     cluster = short.namespace
-    if not cluster or not (_is_cluster(cluster) or is_datacenter(cluster)):
+    if not cluster or not (is_cluster(cluster) or is_datacenter(cluster)):
         return
     with suppress(ForbiddenError):
         if is_context(context) and _has_pods(require_context(context), cluster):
@@ -131,7 +131,8 @@ def _find_home(contexts: Sequence[str]) -> str:
     return require_context(contexts[0]) if contexts else read_current_context()
 
 
-def _is_cluster(word: str) -> bool:
+def is_cluster(word: str) -> bool:
+    """Return whether a word is the name of a platform or of a context."""
     return word in get_catalog().platforms or word in {entry.name for entry in read_contexts()}
 
 

@@ -152,6 +152,8 @@ class DatacenterState:
     crowding: tuple[Crowding, ...] | None = None
     """The replicas that are not spread, or None if the cluster's nodes were not listed."""
     renewal: RenewalState = field(default_factory=RenewalState)
+    certificates_error: str = ""
+    """Why the certificates are unknown, although the cluster responds."""
 
 
 @dataclass(frozen=True)

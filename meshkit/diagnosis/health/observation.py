@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation_state import FederationState
 from meshkit.deploy.outcomes import ReleaseStatus
@@ -38,3 +39,16 @@ class Observation(FederationState):
     releases: Sequence[ReleaseStatus] = ()
     selection: str = ""
     """The options that select plain clusters in commands."""
+
+    def require_permissions(self) -> None:
+        """Raise ForbiddenError if a missing permission hides data that can change the verdict."""
+        denials.require_none(
+            (f"the state of {dc.name}", dc.error.removeprefix(f"{dc.context}: ")) for dc in self.datacenters
+        )
+        denials.require_none(self.exposed.unavailable.items())
+        denials.require_none(
+            (f"the exports of {name}", error.text) for name, error in self.exposed.exports.errors.items()
+        )
+        for name, results in (*self.schedules.items(), *self.node_schedules.items()):
+            if isinstance(results, Unreadable):
+                denials.require_none([(f"the scheduled probes of {name}", results.text)])

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
 from meshkit.base.errors import ForbiddenError, MeshkitError
+from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.clusters.cluster import Cluster, PlainCluster
@@ -126,8 +126,10 @@ def _read_workloads(session: AnySession, cluster: Cluster) -> Workloads:
         found = _read_schedule(session, cluster) if has_schedule(session, cluster) else Workloads()
     except MeshkitError as error:
         return Workloads(Unreadable.from_error(error))
-    with suppress(MeshkitError):  # releases cause only warnings, and listing them needs rights in all namespaces
-        found = replace(found, releases=read_releases(session, cluster))
+    try:
+        return replace(found, releases=read_releases(session, cluster))
+    except MeshkitError as error:  # releases cause only warnings, and listing them needs rights in all namespaces
+        session.observe(Note(f"the releases were not checked: {error.text}", cluster.name))
     return found
 
 

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
-from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.consul import envoy, names
+from meshkit.mesh.federation import stored_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.pki import inspect
 
@@ -47,6 +47,7 @@ def list_certificates(context: Context) -> tuple[list[Certificate], list[Meshkit
     """Return the certificates of all datacenters, and the errors of clusters, servers and pods that can't be read."""
     found = [item for items in context.each(lambda dc: tuple(_read(context, dc))).values() for item in items]
     errors = {item.message: item for item in found if isinstance(item, MeshkitError)}
+    denials.require_none(("the certificates", message) for message in errors)
     return [item for item in found if isinstance(item, Certificate)], list(errors.values())
 
 
@@ -60,12 +61,9 @@ def _read(context: Context, dc: Datacenter) -> Iterator[Certificate | MeshkitErr
 
 def _read_secrets(context: Context, dc: Datacenter) -> Iterator[Certificate]:
     """Yield the CAs that the datacenter trusts, and the certificate of its Consul servers."""
-
-    def read(name: str) -> str:
-        return secret_text(context.kube[dc.name].get(Ref("Secret", name, dc.namespace)), "tls.crt")
-
-    yield from _parse(dc, "meshkit", "ca", read(names.CA))
-    yield from _parse(dc, names.SERVERS, "server", read(names.SERVER_CERT))
+    stored = stored_certificates.read(context.kube[dc.name], dc)
+    yield from _parse(dc, "meshkit", "ca", stored.ca)
+    yield from _parse(dc, names.SERVERS, "server", stored.server)
 
 
 def _read_mesh_authorities(context: Context, dc: Datacenter) -> Iterator[Certificate]:

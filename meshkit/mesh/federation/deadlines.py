@@ -8,42 +8,33 @@ from datetime import datetime
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
-from meshkit.base.kubernetes import get_value, kubectl, secret_text
+from meshkit.base.kubernetes import get_value, kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.renewal import Deadline, RenewalState, find_first
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Ref
-from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.clusters.pods import PodError
 from meshkit.mesh.consul import names
-from meshkit.mesh.federation import future_certificates
+from meshkit.mesh.federation import stored_certificates
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.stored_certificates import StoredCertificates
 from meshkit.mesh.pki import inspect
+from meshkit.mesh.pki.series import find_last_end
 
 KEEPER_START_S = 30.0
 """Seconds that ``federate`` waits for a keeper at its end. The mesh works without it, also without its image."""
 
 
-def read_certificates(kube: Kube, datacenter: Datacenter) -> tuple[str, str]:
-    """Return the CAs and the server certificate in a cluster's Secrets as PEM. A missing Secret's text is empty."""
-    ca, server = call_each(
-        kube.get, [Ref("Secret", name, datacenter.namespace) for name in (names.CA, names.SERVER_CERT)]
-    )
-    return secret_text(ca, "tls.crt"), secret_text(server, "tls.crt")
-
-
-def read_renewal(kube: Kube, datacenter: Datacenter, ca: str, server: str, now: datetime) -> RenewalState:
+def read_renewal(kube: Kube, datacenter: Datacenter, stored: StoredCertificates, now: datetime) -> RenewalState:
     """Return when a datacenter's last usable server certificate ends. ``now`` is the cluster's time."""
-    future_end, problem = call_together(
-        lambda: future_certificates.read_end(kube, datacenter, ca, now),
-        lambda: _find_keeper_problem(kube, datacenter),
-    )
-    if not ca or not server:
+    future_end = find_last_end(stored.future, stored.ca, now)
+    problem = find_keeper_problem(kube, datacenter)
+    if not stored.ca or not stored.server:
         return RenewalState(keeper_problem=problem)
-    end = inspect.inspect(server).not_after
+    end = inspect.inspect(stored.server).not_after
     if future_end and datacenter.has_keeper and not problem:
         end = max(end, future_end)
-    if any(end == each.not_after for each in inspect.inspect_all(ca)):
+    if any(end == each.not_after for each in inspect.inspect_all(stored.ca)):
         deadline = Deadline(end, "the CA", "meshkit rotate ca")
     else:
         deadline = Deadline(end, f"the last server certificate of {datacenter.name}", "meshkit rotate certificates")
@@ -90,12 +81,11 @@ def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadl
         context.wait(
             "keeper",
             datacenter.name,
-            lambda: _find_keeper_problem(kube, datacenter),
+            lambda: find_keeper_problem(kube, datacenter),
             timeout_s=min(KEEPER_START_S, context.timeout_s),
             pods={datacenter.name: f"app={names.KEEPER}"},
         )
-    ca, server = read_certificates(kube, datacenter)
-    state = read_renewal(kube, datacenter, ca, server, kube.clock())
+    state = read_renewal(kube, datacenter, stored_certificates.read(kube, datacenter), kube.clock())
     if state.keeper_problem:
         command = f"{kubectl(datacenter.context, datacenter.namespace)} logs deploy/{names.KEEPER}"
         text = f"{state.keeper_problem}, so nothing renews the server certificate. To find the cause, run: {command}"
@@ -106,7 +96,7 @@ def _find_datacenter_deadline(context: Context, datacenter: Datacenter) -> Deadl
     return state.deadline
 
 
-def _find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
+def find_keeper_problem(kube: Kube, datacenter: Datacenter) -> str:
     """Return why the keeper renews no certificates, unless the user has turned it off."""
     if not datacenter.has_keeper:
         return ""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import suppress
 from functools import cache
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
+from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding_state
 from meshkit.mesh.federation.install import releases
@@ -28,8 +29,10 @@ def create_finder(context: Context) -> Callable[[Datacenter], tuple[str, ...]]:
     @cache
     def read_addresses() -> Mapping[str, str]:
         """Return the gateways' addresses by datacenter, or an empty mapping if an address is unknown."""
-        with suppress(MeshkitError):
+        try:
             return releases.get_gateway_addresses(context) or {}
+        except MeshkitError as error:
+            denials.raise_first([error])
         return {}
 
     def get_addresses() -> Mapping[str, str]:
@@ -46,11 +49,14 @@ def create_finder(context: Context) -> Callable[[Datacenter], tuple[str, ...]]:
 def _find_changes(
     context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
 ) -> Iterator[Change]:
+    context.state.require_complete()
     if forwarding_state.is_enabled(context, datacenter) and (
         change := forwarding_state.find_change(context, datacenter)
     ):
         yield change
     if context.state.identity() is None or context.state.ca_certificate() is None:
+        if datacenter.primary:  # raise the reason if that is a missing permission
+            shared_state.read(context.kube[datacenter.name], datacenter.namespace)
         return
     yield from trust.find_changes(context, datacenter, context.kube[datacenter.name].clock())
     gateway = gateways.find_change(context, datacenter)

@@ -27,11 +27,6 @@ def read(kube: Kube, datacenter: Datacenter) -> Series:
     return Series.parse(_read_text(kube, datacenter))
 
 
-def read_end(kube: Kube, datacenter: Datacenter, ca: str, now: datetime) -> datetime | None:
-    """Return the end of a cluster's future certificates, or None if it has no valid ones from these CAs."""
-    return find_end(_read_text(kube, datacenter), ca, now)
-
-
 def find_change(context: Context, datacenter: Datacenter, now: datetime) -> Change | None:
     """Return the change that a cluster needs, if this machine can make it. ``now`` is the clusters' time."""
     series = read(context.kube[datacenter.name], datacenter)

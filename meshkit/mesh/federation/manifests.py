@@ -16,6 +16,7 @@ from meshkit.mesh.pki.material import PrivateKey
 from meshkit.mesh.pki.series import Series
 
 FEDERATION_CONFIGMAP = "meshkit-federation"
+PUBLIC_FLAG = "has_public_state"
 STATE_SECRET = "meshkit-state"  # noqa: S105 - the name of a Secret
 CA_KEY_SECRET = "meshkit-ca-key"  # noqa: S105 - the name of a Secret
 LEASE = "meshkit"
@@ -34,6 +35,7 @@ def create_marker(federation: Federation, datacenter: Datacenter, federation_id:
         **({"gitops": True} if federation.gitops else {}),
         "datacenters": [_layout(dc) for dc in federation.datacenters],
         "ca_fingerprint": ca_fingerprint,
+        PUBLIC_FLAG: True,
     }
     text = json.dumps(content, sort_keys=True)  # indenting 200 datacenters for each datacenter would take seconds
     marker = create_object("ConfigMap", FEDERATION_CONFIGMAP, datacenter) | {"data": {"federation.json": text}}

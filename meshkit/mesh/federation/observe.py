@@ -11,6 +11,7 @@ from datetime import datetime
 from functools import partial
 from itertools import permutations
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_labels, get_latest_start, is_ready
 from meshkit.base.model.federation import Datacenter, host_port
@@ -23,6 +24,7 @@ from meshkit.base.model.federation_state import (
     LinkState,
     ServerState,
 )
+from meshkit.base.model.renewal import RenewalState
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import Call, call_all, call_each
@@ -31,7 +33,7 @@ from meshkit.mesh.consul import acl, config_entries, failover, gateway, internal
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.mesh.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
 from meshkit.mesh.consul.running_envoys import list_envoys
-from meshkit.mesh.federation import deadlines
+from meshkit.mesh.federation import deadlines, stored_certificates
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.server_versions import find_oldest_version
 from meshkit.mesh.pki import inspect
@@ -87,6 +89,7 @@ def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
     )
     if "cluster" in errors:
         raise errors["cluster"]
+    denials.raise_first(errors.values())  # the servers may be healthy
     state: DatacenterState = results["cluster"]
     if "consul" in errors:
         return replace(state, consul_error=errors["consul"].message)
@@ -120,8 +123,7 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
     now = context.clock.now()
     time = kube.clock()
     pods = kube.list("Pod", dc.namespace, selector=MESH_SELECTOR)
-    ca, server = deadlines.read_certificates(kube, dc)
-    return DatacenterState(
+    state = DatacenterState(
         dc.name,
         context=dc.context,
         primary=dc.primary,
@@ -133,9 +135,14 @@ def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
         gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
         envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
-        certificates=tuple(_inspect_certificates(ca, server, time)),
-        renewal=deadlines.read_renewal(kube, dc, ca, server, time),
     )
+    try:
+        stored = stored_certificates.read(kube, dc)
+    except stored_certificates.NoKeeperError as error:
+        renewal = RenewalState(keeper_problem=deadlines.find_keeper_problem(kube, dc))
+        return replace(state, certificates_error=error.text, renewal=renewal)
+    certificates = tuple(_inspect_certificates(stored.ca, stored.server, time))
+    return replace(state, certificates=certificates, renewal=deadlines.read_renewal(kube, dc, stored, time))
 
 
 def _select(pods: Sequence[Manifest], component: str) -> list[Manifest]:
@@ -237,6 +244,7 @@ def _read_catalogs(consul: Consul, *datacenters: str) -> tuple[dict[str, frozens
         try:
             catalogs[name] = frozenset(consul.services(name))
         except MeshkitError as error:
+            denials.raise_first([error])
             catalogs[name] = frozenset()
             unavailable[name] = error.text
     return catalogs, unavailable

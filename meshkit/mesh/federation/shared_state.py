@@ -14,14 +14,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 
-from meshkit.base import kubernetes
+from meshkit.base import denials, kubernetes
 from meshkit.base.errors import ConflictError, MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_all
-from meshkit.mesh.federation import manifests, markers
+from meshkit.mesh.federation import manifests, markers, public_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.secrets import FederationSecrets
 from meshkit.mesh.federation.state.state_directory import (
@@ -34,6 +34,7 @@ from meshkit.mesh.federation.state.state_directory import (
     create_conflict_error,
     has_key,
 )
+from meshkit.mesh.federation.state.unfinished import find_unfinished
 from meshkit.mesh.pki import inspect
 from meshkit.mesh.pki.authority import combine_copies
 
@@ -128,6 +129,8 @@ def publish(context: Context) -> None:
     except ConflictError as error:
         raise create_conflict_error() from error
     state.save_identity(context.federation, wanted.generation)
+    if found and _has_other_secrets(found, files) and markers.read_marker(kube, primary.namespace):
+        kube.apply(next(create_manifests(context, primary)))  # the marker lists unfinished rotations
 
 
 def publish_everywhere(context: Context) -> None:
@@ -154,7 +157,10 @@ def create_manifests(context: Context, datacenter: Datacenter) -> Iterator[Manif
     certificate = context.state.ca_certificate()
     if identity is None or certificate is None:
         raise create_conflict_error()
-    yield manifests.create_marker(context.federation, datacenter, identity.id, inspect.inspect(certificate).fingerprint)
+    fingerprint = inspect.inspect(certificate).fingerprint
+    marker = manifests.create_marker(context.federation, datacenter, identity.id, fingerprint)
+    marker["data"] |= public_state.create_data(identity, find_unfinished(context.state))
+    yield marker
     files = context.state.shared_files(identity, primary=datacenter.primary)
     yield manifests.create_state_secret(manifests.STATE_SECRET, datacenter, files)
 
@@ -213,15 +219,15 @@ def refresh(
     datacenters = known.federation.datacenters
     contexts = known.federation.contexts
     local = state.identity()
-    found = _find_newest(known, open_cluster)
+    found = _find_newest(state, known, open_cluster)
     if found and not any(dc.name == found.identity.federation.primary.name and dc.primary for dc in datacenters):
         # Another first run was faster. After the first run, no cluster may name another primary.
         is_first_run = not (local and local.generation)
-        found = _find_newest(found.identity.with_contexts(contexts), open_cluster) if is_first_run else None
+        found = _find_newest(state, found.identity.with_contexts(contexts), open_cluster) if is_first_run else None
     is_outdated = local and found and found.identity.generation > local.generation
     if is_outdated and found and AUTHORITY not in found.files and (moved := _find_recovered(known, find_contexts)):
         contexts |= moved
-        found = _find_newest(known.with_contexts(contexts), open_cluster)
+        found = _find_newest(state, known.with_contexts(contexts), open_cluster)
     if found and local and local.id != found.identity.id and local.generation:
         found = None  # preflight reports that the cluster belongs to another federation
     files = {name: content for name, content in found.files.items() if name != IDENTITY} if found else {}
@@ -272,21 +278,28 @@ def _read_ca_key(primary: Datacenter, open_cluster: Open) -> bytes:
 
 def find_generation(known: FederationIdentity, open_cluster: Open) -> int:
     """Return the newest generation in the secondaries' clusters, or 0. Ignore clusters that can't be read."""
-    copies = _read_copies(known.federation.secondaries, open_cluster).values()
+    copies = _read_copies(known.federation.secondaries, open_cluster)[0].values()
     return max((copy.identity.generation for copy in copies if copy and copy.identity.id == known.id), default=0)
 
 
-def _find_newest(known: FederationIdentity, open_cluster: Open) -> Copy | None:
-    """Return the primary's copy, or the newest copy of the other datacenters if the primary's can't be read."""
+def _find_newest(state: State, known: FederationIdentity, open_cluster: Open) -> Copy | None:
+    """Return the primary's copy, or else the newest of the others. If none can be read, set ``state.read_error``."""
+    errors: list[MeshkitError] = []
     for datacenters in ([dc for dc in known.federation.datacenters if dc.primary], known.federation.secondaries):
-        if copies := _read_copies(datacenters, open_cluster):
+        copies, failed = _read_copies(datacenters, open_cluster)
+        errors += failed
+        if copies:
+            state.read_error = None
             newest: Copy | None = max(copies.values(), key=lambda copy: copy.identity.generation if copy else 0)
             return newest
+    state.read_error = max(errors, key=denials.is_denial, default=None)
     return None
 
 
-def _read_copies(datacenters: Iterable[Datacenter], open_cluster: Open) -> dict[str, Copy | None]:
-    """Return the copies of all reachable clusters. Raise NewerVersionError if a copy needs a newer meshkit.
+def _read_copies(
+    datacenters: Iterable[Datacenter], open_cluster: Open
+) -> tuple[dict[str, Copy | None], list[MeshkitError]]:
+    """Return the copies and the errors of clusters. Raise NewerVersionError if a copy needs a newer meshkit.
 
     Ignore a CA and secrets in the copies of secondaries, whose administrators could otherwise replace them.
     """
@@ -299,7 +312,7 @@ def _read_copies(datacenters: Iterable[Datacenter], open_cluster: Open) -> dict[
     for error in errors.values():
         if isinstance(error, formats.NewerVersionError):
             raise error
-    return copies
+    return copies, list(errors.values())
 
 
 def read_secrets(context: Context) -> FederationSecrets:

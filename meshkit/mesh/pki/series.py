@@ -6,6 +6,7 @@ Each has its own key. Three overlap at any time, so that a server can miss one r
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import lru_cache
@@ -50,11 +51,20 @@ class Series:
 
 
 def find_end(text: str, ca: str, now: datetime) -> datetime | None:
-    """Return until when a dumped series of these CAs is valid without a gap, or None if it is not valid now.
+    """Return until when a dumped series of these CAs is valid without a gap, or None if it is not valid now."""
+    return find_last_end(list_certificates(text), ca, now)
+
+
+def list_certificates(text: str) -> list[str]:
+    """Return the certificates of a dumped series that have their keys.
 
     This creates no ``PrivateKey``, because redacting the keys of hundreds of clusters would slow down each message.
     """
-    certificates = [pem for pem, _ in _find_pairs(text)]
+    return [pem for pem, _ in _find_pairs(text)]
+
+
+def find_last_end(certificates: Sequence[str], ca: str, now: datetime) -> datetime | None:
+    """Return the result of ``find_end`` for the certificates of a series."""
     if not certificates or not inspect.is_issued_by(certificates[-1], ca):  # one CA signs a whole series
         return None
     end = now

@@ -46,16 +46,17 @@ def ask_agent(cluster: Cluster, ask: Callable[[str], Any], since: float) -> Reco
         raise UnreachableError(agent_reader.UNPARSABLE, scope=cluster.name) from error
 
 
-def read_stored(session: AnySession, cluster: Cluster) -> Recorded:
-    """Return the records of an agent that doesn't run. Its lasting episodes count as cut off."""
+def read_stored(session: AnySession, cluster: Cluster, *, is_running: bool = False) -> Recorded:
+    """Return the records in an agent's ConfigMaps. Unless it is running, its lasting episodes count as cut off."""
     stored = {}
     for suffix in (storage.ONGOING, storage.PAST, storage.CHANGES):
         selector = f"{PROBES_OBJECTS},component=results{suffix}"
         for item in session.kube[cluster.name].list("ConfigMap", cluster.namespace, selector=selector):
             stored[item["metadata"]["name"]] = read_results(item, storage.check_line)
     found = storage.Ongoing.parse([line for each in stored.values() for line in each.summaries], now=math.inf)
-    for episode in found.records.episodes:
-        episode.cut_off()
+    if not is_running:
+        for episode in found.records.episodes:
+            episode.cut_off()
     unreadable = {name: each.problem for name, each in stored.items() if each.problem}
     return Recorded(found.records, found.recorded_since, unreadable)
 

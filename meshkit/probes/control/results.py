@@ -15,7 +15,9 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base import denials
+from meshkit.base.config.duration import format_duration
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.files import formats
 from meshkit.base.kubernetes import kubectl
 from meshkit.clusters.backends.base.kube import Ref
@@ -37,6 +39,9 @@ from meshkit.probes.series import Series
 
 JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"
 """Start of the names of the ConfigMaps with results of CronJobs."""
+
+STORED_AGE_S = 900.0
+"""Seconds after which an agent that can write its ConfigMaps has certainly stored a result."""
 
 
 @dataclass
@@ -63,6 +68,7 @@ def collect_results(session: AnySession, title: str, since_s: float) -> ProbeRep
     """Return a report on the results of the last ``since_s`` seconds. ``title`` names the clusters."""
     since = time.time() - since_s
     gathered = session.each(lambda cluster: _read_cluster(session, cluster, since))
+    denials.require_none((f"the results of {name}", part.missing) for name, part in gathered.items())
     windows = [summary for part in gathered.values() for summary in part.windows]
     report = run_reports.create_report(
         title,
@@ -100,6 +106,8 @@ def _read_cluster(session: AnySession, cluster: Cluster, since: float) -> _Clust
     try:
         found = schedules.read_schedule(session, cluster)
     except MeshkitError as error:
+        if denials.is_denial(error):  # the expectations decide the exit code
+            part.missing = error.text
         part.notes.append(f"{cluster.name}: results are not compared with the schedule's expectations: {error.text}")
     else:
         part.expected = group_expectations(found.probes if found else ())
@@ -120,7 +128,11 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
     except agent_reader.NoAgentError:
         part.recorded = outage_records.read_stored(session, cluster)
         raise
-    answer = ask(f"/results?since={since:.3f}")
+    try:
+        answer = ask(f"/results?since={since:.3f}")
+    except ForbiddenError as error:
+        _read_without_agent(session, cluster, since, part, error)
+        return
     try:
         part.notes += [_describe_unreadable(cluster, *each) for each in dict(answer.get("unreadable", {})).items()]
         part.windows = list(_parse_summaries(answer["windows"], since))
@@ -132,8 +144,26 @@ def _read_agent(session: AnySession, cluster: Cluster, since: float, part: _Clus
         part.notes.append(f"{cluster.name}: outages are only estimated from the results: {error.text}")
 
 
+def _read_without_agent(
+    session: AnySession, cluster: Cluster, since: float, part: _ClusterResults, error: ForbiddenError
+) -> None:
+    """Add what a running agent has stored, with its age. Raise ``error`` if a schedule's newer results are hidden."""
+    part.windows = _read_stored(session, cluster, since, part.notes)
+    part.recorded = outage_records.read_stored(session, cluster, is_running=True)
+    age_s = time.time() - max((each.begin + each.width_s for each in part.windows), default=-math.inf)
+    schedule = schedules.read_schedule(session, cluster)
+    if schedule and age_s > STORED_AGE_S + min(schedule.intervals.values(), default=0):
+        raise error
+    if part.windows:
+        age = format_duration(max(1, round(age_s)))
+        part.notes.append(
+            f"{cluster.name}: these results are from the agent's ConfigMaps, and the newest is {age} old. "
+            "Newer ones need the permission pods/portforward, or the on-call role"
+        )
+
+
 def _read_stored(session: AnySession, cluster: Cluster, since: float, notes: list[str]) -> list[Summary]:
-    """Return the results that a removed agent left in its ConfigMaps."""
+    """Return the results in an agent's ConfigMaps."""
     levels = {}
     for suffix, width_s in {"": 0.0, **history.ROLL_UPS}.items():
         selector = f"{PROBES_OBJECTS},component=results{suffix}"

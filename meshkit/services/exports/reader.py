@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
@@ -56,6 +57,8 @@ def read(context: Context, datacenters: Iterable[Datacenter] | None = None) -> R
 def add_exports(context: Context, *, with_problems: bool = False) -> Context:
     """Return a context whose federation has the exported Services. Report the clusters that can't be read."""
     reading = read(context)
+    if with_problems and not reading.states:  # a list would lack all exports
+        denials.raise_first(reading.errors.values())
     for name, error in reading.errors.items():
         context.observe(Note(f"can't read the imports of ServiceExports: {error.text}", name))
     if with_problems:

@@ -5,11 +5,11 @@ docs/operations/examples/exposer.yaml has the same rules.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from meshkit.base import denials
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters import clients
@@ -19,9 +19,6 @@ from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.manifests import CA_KEY_SECRET, FEDERATION_CONFIGMAP, LEASE, STATE_SECRET
 from meshkit.probes.pod.expected_exposures import INDEX
 from meshkit.services.expose.pod.names import RULES
-
-DENIAL = re.compile(r"cannot \w+ resource|attempting to grant RBAC permissions")
-"""The messages of Kubernetes's authorization. Quotas, admission policies and Consul also cause a ForbiddenError."""
 
 HINT = (
     "ask a cluster administrator for these permissions in all clusters. They include reading Consul's management "
@@ -104,7 +101,7 @@ def explain_denial() -> Iterator[None]:
 
 
 def _is_denial(error: MeshkitError) -> bool:
-    return isinstance(error, ForbiddenError) and bool(DENIAL.search(error.text))
+    return isinstance(error, ForbiddenError) and denials.is_denial(error)
 
 
 def _find_closed_contexts() -> list[str]:

@@ -26,7 +26,7 @@ def resolve(world, tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     aks, eks = world.federation.datacenters
     federation = replace(world.federation, datacenters=(aks, replace(eks, context=ARN)))
-    monkeypatch.setattr(FederationChoice, "find", lambda *_, **__: (federation, world.state))
+    monkeypatch.setattr(FederationChoice, "find_for_reading", lambda *_, **__: (federation, world.state))
     monkeypatch.setattr("meshkit.api.traces.short_names._has_pods", lambda *_: False)
 
     def resolve(*texts):

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from textwrap import indent
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.kubernetes import kubectl
@@ -103,9 +104,10 @@ def create_search_error(name: str, namespace: str, errors: Mapping[str, MeshkitE
             hint=f"check your VPN and firewall, then test the connection: {kubectl(unreachable[0])} get nodes",
             detail=detail,
         )
+    hint = f"log in if necessary, then test your access: {kubectl(next(iter(errors)), namespace)} get configmaps"
     return UsageError(
         f"found no federation {name}".rstrip() + " on this machine or in the readable clusters of your kubeconfig",
-        hint=f"log in if necessary, then test your access: {kubectl(next(iter(errors)), namespace)} get configmaps",
+        hint=denials.HINT if all(map(denials.is_denial, errors.values())) else hint,
         detail=detail,
         code="state_unavailable",
     )

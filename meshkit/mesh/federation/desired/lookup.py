@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
+from meshkit.base import denials
+from meshkit.base.config.names import datacenter_name
 from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.events import Note
 from meshkit.base.model.federation import DEFAULT_FEDERATION, DEFAULT_NAMESPACE, Datacenter, Federation
 from meshkit.base.process import invocation
 from meshkit.clusters import clients
@@ -17,7 +20,8 @@ from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.contexts import find_context
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.caller import Caller
-from meshkit.mesh.federation.desired import differences, discover
+from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import differences, discover, readable_state
 from meshkit.mesh.federation.state import state_directory
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 
@@ -32,13 +36,35 @@ class FederationChoice:
 
     def find(self, caller: Caller, *, partial: bool = False) -> tuple[Federation, State]:
         """Return the federation and its state. ``partial`` leaves out datacenters without a context."""
+        found, _ = self._locate(partial=partial)
+        state = load(caller, found)
+        return _get_federation(state, found, partial=partial), state
+
+    def find_for_reading(self, caller: Caller, *, partial: bool = False) -> tuple[Federation, State]:
+        """Return the result of ``find`` for a command that changes nothing. This needs no access to Secrets."""
+        with denials.explain():
+            found, errors = self._locate(partial=partial)
+            _report_hidden(caller, found.federation, errors, partial=partial)
+            state = load(caller, found)
+            readable_state.complete(state, found, open_cluster)
+        return _get_federation(state, found, partial=partial), state
+
+    @contextmanager
+    def read(self, caller: Caller, *, partial: bool = False) -> Iterator[Context]:
+        """Connect for a command that changes nothing. Missing permissions in the block become one error."""
+        with denials.explain(), caller.connect(*self.find_for_reading(caller, partial=partial)) as context:
+            yield context
+
+    def _locate(self, *, partial: bool) -> tuple[FederationIdentity, Mapping[str, MeshkitError]]:
+        """Return the federation, and the errors of the contexts that the search has skipped."""
         found: FederationIdentity | None
+        errors: Mapping[str, MeshkitError] = {}
         if self.contexts:
             named = [find_context(context) for context in self.contexts]
             clusters = dict(clients.open_clusters(tuple(PlainCluster(context, context) for context in named)))
             found = discover.discover(clusters, self.namespace or DEFAULT_NAMESPACE, partial=partial)
         else:
-            found = find_everywhere(self.name)
+            found, errors = _search_everywhere(self.name, namespace="", note="")
         if found is None:
             raise UsageError(
                 f"found no federation {self.name}".rstrip() + " on this machine or in the clusters of your kubeconfig",
@@ -46,10 +72,26 @@ class FederationChoice:
                 "meshkit federate aks eks --chart light",
                 code="state_unavailable",
             )
-        state = load(caller, found)
-        federation = (state.identity() or found).federation
-        known = tuple(dc for dc in federation.datacenters if dc.context or not partial)
-        return replace(federation, datacenters=known), state
+        return found, errors
+
+
+def _get_federation(state: State, found: FederationIdentity, *, partial: bool) -> Federation:
+    federation = (state.identity() or found).federation
+    return replace(federation, datacenters=tuple(dc for dc in federation.datacenters if dc.context or not partial))
+
+
+def _report_hidden(
+    caller: Caller, federation: Federation, errors: Mapping[str, MeshkitError], *, partial: bool
+) -> None:
+    """Raise a missing permission that hides a datacenter's cluster. Only note it if the cluster may be another one."""
+    missing = [dc.name for dc in federation.datacenters if not dc.context]
+    denied = {context: error for context, error in errors.items() if denials.is_denial(error)}
+    has_other_reason = len(errors) - len(denied) >= len(missing)
+    for context, error in denied.items():
+        if datacenter_name(context) in missing or not (partial or has_other_reason):
+            raise error
+        if missing:
+            caller.observe(Note(f"can't look for {', '.join(missing)} in this cluster: {error.text}", context))
 
 
 def find_common(contexts: Sequence[str], namespace: str) -> str:
@@ -75,9 +117,15 @@ def find_everywhere(name: str, namespace: str = "", *, note: str = "") -> Federa
 
     Otherwise, raise an error that names the other clusters. ``note`` tells what users without a federation can do.
     """
+    return _search_everywhere(name, namespace, note)[0]
+
+
+def _search_everywhere(
+    name: str, namespace: str, note: str
+) -> tuple[FederationIdentity | None, Mapping[str, MeshkitError]]:
     local_name = _choose_local_name(name)
     if local_name and (local := State(local_name).identity()):
-        return local
+        return local, {}
     namespace = namespace or DEFAULT_NAMESPACE
     contexts = [entry.name for entry in read_contexts(strict=True)]
     markers, errors = discover.read_markers(clients.open_unasked, contexts, namespace)
@@ -87,7 +135,7 @@ def find_everywhere(name: str, namespace: str = "", *, note: str = "") -> Federa
         if note:
             error.add_note(note)
         raise error
-    return found
+    return found, errors
 
 
 def _choose_local_name(name: str) -> str:

@@ -27,8 +27,9 @@ from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.mesh.federation.rotation import certificates, unfinished
+from meshkit.mesh.federation.rotation import certificates
 from meshkit.mesh.federation.rotation.replacement import CHECK
+from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.steps.certificates import read_time
 from meshkit.mesh.pki import inspect, profiles
 from meshkit.mesh.pki.authority import Authority

@@ -12,8 +12,8 @@ from meshkit.mesh.federation import node_loss, runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.rotation import ca, certificates, gossip_key, mesh_ca, tokens
 from meshkit.mesh.federation.rotation.replacement import limit_timeout, require_clusters
-from meshkit.mesh.federation.rotation.unfinished import find_unfinished
 from meshkit.mesh.federation.runner import STEPS
+from meshkit.mesh.federation.state.unfinished import find_unfinished
 from meshkit.mesh.federation.steps import verify
 
 ROTATIONS: Mapping[str, Sequence[Step[Context]]] = {

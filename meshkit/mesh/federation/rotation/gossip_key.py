@@ -17,9 +17,9 @@ from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.consul.names import SERVERS
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.rotation import unfinished
 from meshkit.mesh.federation.rotation.replacement import CHECK, Replacement
 from meshkit.mesh.federation.shared_state import read_secrets
+from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.secrets import GOSSIP
 
 TASK = unfinished.GOSSIP_KEY

@@ -21,9 +21,9 @@ from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
-from meshkit.mesh.federation.rotation import unfinished
 from meshkit.mesh.federation.rotation.replacement import CHECK, Replacement
 from meshkit.mesh.federation.shared_state import read_secrets
+from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.secrets import TOKEN_NAMES
 from meshkit.mesh.federation.steps.settings import create_accessor
 from meshkit.mesh.pki.material import Secret

@@ -87,6 +87,10 @@ class State:
         self._passphrase = passphrase
         self._newer: dict[str, bytes] = {}
         self.is_confirmed = True
+        self.read_error: MeshkitError | None = None
+        """Why no cluster's copy of the state could be read."""
+        self.public_rotations: tuple[str, ...] | None = None
+        """The unfinished rotations, if the desired state comes from the copy without secrets."""
         self._last_identity: tuple[bytes | None, ...] = ()
 
     def identity(self) -> FederationIdentity | None:
@@ -282,12 +286,28 @@ class State:
         self._newer |= files
         self.is_confirmed &= is_confirmed
 
+    def use_public(self, identity: FederationIdentity, rotations: tuple[str, ...]) -> None:
+        """Use the copy without secrets. It lacks Helm values, so this object then refuses to lock or save anything."""
+        self.use({IDENTITY: identity.dump()}, is_confirmed=False)
+        self.public_rotations = rotations
+
+    def require_complete(self) -> None:
+        """Raise MeshkitError if the desired state could not be read, or comes from the copy without secrets."""
+        self._refuse_public()
+        if self.read_error and self.identity() is None:
+            raise self.read_error
+
+    def _refuse_public(self) -> None:
+        if self.public_rotations is not None:
+            raise self.read_error or create_conflict_error()
+
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Lock the directory against other runs on this machine.
 
         Raise MeshkitError if another run changed the federation after this run read it.
         """
+        self._refuse_public()
         with self._folder.locked(f"federation {self._name}"):
             self._check_format()
             if self._last_identity not in ((), (self._folder.read(IDENTITY),)):
@@ -306,6 +326,7 @@ class State:
 
     def _write(self, name: str, content: bytes) -> None:
         """Save a file. If it replaces a damaged file, keep that one under another name."""
+        self._refuse_public()
         self._check_format()
         if len(content) > MAX_BYTES:  # later runs could not read it
             text = f"can't write {self.path / name}: the content is larger than {format_size(MAX_BYTES)}"

@@ -11,6 +11,7 @@ from http import HTTPStatus
 
 from meshkit.base.pod import kubernetes
 from meshkit.base.pod.server import Handler, Page, create_server, create_text_page
+from meshkit.mesh.keeper.pod import public_certificates
 from meshkit.mesh.keeper.pod.consul_data import ConsulData
 from meshkit.mesh.keeper.pod.dns_forwarding import DnsForwarding
 from meshkit.mesh.keeper.pod.expiries import MeshCa, ServedCertificates
@@ -47,6 +48,8 @@ def main() -> None:
         "/ready": lambda _: create_readiness_page(tasks),
     }
     server = create_server("", settings.port, pages)
+    objects = ClusterObjects(api, settings.namespace)
+    server.local_pages = {"/certificates": lambda _: public_certificates.create_page(objects)}
     stop = threading.Event()
     signal.signal(signal.SIGTERM, lambda *_: stop.set())
     threading.Thread(target=server.serve_forever, name="pages", daemon=True).start()

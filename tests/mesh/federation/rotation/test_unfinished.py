@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshkit.mesh.federation.rotation import gossip_key, tokens
-from meshkit.mesh.federation.rotation.unfinished import find_unfinished
+from meshkit.mesh.federation.state.unfinished import find_unfinished
 
 
 @pytest.mark.parametrize(("name", "replaced"), [("gossip-key", gossip_key.KEY.names), ("tokens", tokens.TOKENS.names)])

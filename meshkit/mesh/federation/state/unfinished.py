@@ -17,6 +17,8 @@ CA = "ca"
 
 def find_unfinished(state: State) -> tuple[str, ...]:
     """Return the names of the rotations that have begun and not ended. Skip files that can't be read."""
+    if state.public_rotations is not None:
+        return state.public_rotations
     names = []
     with suppress(MeshkitError):
         secrets = state.secrets()
