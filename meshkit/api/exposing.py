@@ -31,6 +31,8 @@ from meshkit.services.expose import (
     verification,
 )
 from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.observer import installation as observer_installation
+from meshkit.services.observer import removal as observer_removal
 
 
 def add_requests(caller: Caller, context: Context, requests: Sequence[ExposeRequest]) -> tuple[Context, list[Exposure]]:
@@ -176,7 +178,15 @@ def delete(  # noqa: PLR0913 - the options of the command
 
 
 def add_step(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
-    """Return the steps of another operation, followed by those for proxies and ServiceExports that are needed."""
+    """Return the steps of another operation, followed by those for proxies, ServiceExports and observers."""
+    if context.federation.observer:
+        return (*_add_proxy_steps(context, steps), observer_installation.STEP)
+    if observer_removal.find_unwanted(context):
+        steps = (*steps, observer_removal.STEP)
+    return _add_proxy_steps(context, steps)
+
+
+def _add_proxy_steps(context: Context, steps: Sequence[Step[Context]]) -> Sequence[Step[Context]]:
     if context.federation.service_exports:
         return (*steps, installation.STEP, proxies.STEP, export_verification.STEP)
     if not proxies.is_needed(context):

@@ -16,7 +16,7 @@ from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.charts.official.network import BlockedError
 from meshkit.mesh.federation.desired import desired_state
 from meshkit.mesh.federation.desired.desired_state import DesiredState
-from meshkit.mesh.federation.desired.merge import switch_exports
+from meshkit.mesh.federation.desired.merge import switch_exports, switch_observer
 
 Offer = Callable[[MeshkitError], None]
 """A function that shows the error and offers the light chart. It raises an exception unless the user accepts."""
@@ -39,6 +39,7 @@ class FederateRequest:
     parallel: int
     settings: Mapping[str, Any]
     service_exports: bool | None = None
+    observer: bool | None = None
     other_options: Sequence[str] = ()
     """Words of the command line that the fields above don't contain, for the command in a hint."""
 
@@ -74,6 +75,7 @@ def _read_desired_state(caller: Caller, request: FederateRequest) -> DesiredStat
     found = desired_state.read(caller, clusters, request.file, request.name, request.settings)
     wanted = found.federation
     wanted = replace(wanted, gitops=request.gitops or wanted.gitops, dns=request.dns or wanted.dns)
+    wanted = switch_observer(wanted, is_wanted=request.observer)
     return replace(found, federation=switch_exports(wanted, is_wanted=request.service_exports))
 
 
@@ -117,6 +119,7 @@ def _list_arguments(request: FederateRequest) -> Iterator[str]:
         "gitops": request.gitops,
         "dns": request.dns,
         "service_exports": request.service_exports,
+        "observer": request.observer,
         "share_ca_key": bool(request.shared),
         "canary": request.canary,
         "parallel": request.parallel if request.parallel > 1 else None,

@@ -32,6 +32,9 @@ from meshkit.probes.control import regions
 from meshkit.report import formatting, plan
 from meshkit.services.exports import preflight, removal, workloads
 from meshkit.services.expose import namespaces, proxy_config, proxy_objects, verification
+from meshkit.services.observer import installation as observer_installation
+from meshkit.services.observer import removal as observer_removal
+from meshkit.services.observer import workloads as observer_workloads
 
 
 def federate(  # noqa: PLR0913 - the options of the command
@@ -60,8 +63,10 @@ def federate(  # noqa: PLR0913 - the options of the command
                 caller.observe(Note("not named in this command; stays in the federation", dc.name))
         context, exposed = exposing.add_requests(caller, context, wanted.expose)
         context = preflight.prepare(context)
+        observer_installation.check_clusters(context)
         ending = removal.find_unwanted(context)
         deletions = [*dropped_objects.list_deletions(context), *removal.list_deletions(context, ending)]
+        deletions += observer_removal.list_deletions(context, observer_removal.find_unwanted(context))
 
         def ask() -> None:
             caller.say(_format_clusters(context))
@@ -149,4 +154,6 @@ def _add_proxies(federation: Federation, one: RenderedDatacenter) -> RenderedDat
     shared = []
     if federation.service_exports:
         shared = [create_namespace(SHARED_NAMESPACE), *workloads.create_all(federation, one.datacenter)]
+    if federation.observer:
+        shared += observer_workloads.create_all(federation, one.datacenter)
     return replace(one, objects=(*one.objects, *shared, *objects))

@@ -16,6 +16,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
 from meshkit.services.exports import reader, removal
 from meshkit.services.expose import exposures, proxies
+from meshkit.services.observer import removal as observer_removal
 
 
 def list_deletions(context: Context, names: Collection[str]) -> list[Deletion]:
@@ -77,9 +78,14 @@ def leave(
 
 
 def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list[Deletion]:
-    return [*deleted_data.list_deletions(context, datacenters), *removal.list_deletions(context, datacenters)]
+    return [
+        *deleted_data.list_deletions(context, datacenters),
+        *removal.list_deletions(context, datacenters),
+        *observer_removal.list_deletions(context, datacenters),
+    ]
 
 
 def _remove_proxies(context: Context, dc: Datacenter) -> None:
+    observer_removal.remove(context, dc)
     removal.remove(context, dc)
     proxies.remove_all(context, dc)

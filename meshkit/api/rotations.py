@@ -12,6 +12,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation import catalog, certificates
 from meshkit.services.expose import credentials, namespaces
+from meshkit.services.observer import credentials as observer_credentials
 
 
 def check_names(names: Sequence[str], *, if_due: bool) -> None:
@@ -31,13 +32,16 @@ def rotate(  # noqa: PLR0913 - the options of the command
 ) -> Result:
     """Run or plan rotations. Raise IncompleteError if the federation is unhealthy afterwards."""
     steps = certificates.DUE_STEPS if if_due else catalog.get_steps(context.federation, names, is_key_lost=ca_key_lost)
-    if context.federation.all_exposures and {"ca", "tokens"} & {*names}:
-        # Proxies must trust a new CA before servers use it, and need new tokens when the old ones are revoked.
+    renewals = [credentials.RENEW] if context.federation.all_exposures else []
+    if context.federation.observer:
+        renewals.append(observer_credentials.RENEW)
+    if {"ca", "tokens"} & {*names}:
+        # These pods must trust a new CA before servers use it, and need new tokens when the old ones are revoked.
         with_renewals = []
         for step in steps:
             with_renewals.append(step)
             if step.name in ("trust", "revoke"):
-                with_renewals.append(credentials.RENEW)
+                with_renewals += renewals
         steps = tuple(with_renewals)
     if dry_run:
         return Result(context.federation, runner.run_dry(context, steps))

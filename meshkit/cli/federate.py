@@ -60,6 +60,14 @@ class Modes:
             show_default=False,
         ),
     ] = None
+    observer: Annotated[
+        bool | None,
+        typer.Option(
+            "--observer/--no-observer",
+            help="Install read-only roles for on-call engineers and teams (default: as before, at first off).",
+            show_default=False,
+        ),
+    ] = None
     share_ca_key: Annotated[
         bool,
         typer.Option(
@@ -135,6 +143,7 @@ def _join(
         gitops=modes.gitops,
         dns=modes.dns,
         service_exports=modes.service_exports,
+        observer=modes.observer,
         shared=ask_passphrase(file, new=True) if modes.share_ca_key else None,
         canary=order.canary,
         parallel=order.parallel,

@@ -177,6 +177,10 @@ class FakeCluster:
         self.faults.check("create", "selfsubjectaccessreviews")
         return self.faults.allows(permission.verb, permission.resource)
 
+    def request_token(self, account: str, namespace: str, audience: str) -> str:
+        self.faults.check("create", "serviceaccounts/token")
+        return f"{namespace}:{account}:{audience}"
+
     def get(self, ref: Ref) -> Manifest | None:
         ref = self._plain(ref)
         self.faults.check("get", objects.resource_of(ref.kind))

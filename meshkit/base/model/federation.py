@@ -118,6 +118,8 @@ class Federation:
     """The DNS zone of exported Services, ``none``, or empty for the standard zone."""
     exports: tuple[SharedExposure, ...] = field(default=(), compare=False)
     """The exported Services, if this run has read them from the controllers. Not saved."""
+    observer: bool | None = None
+    """Whether the clusters have an observer and its two roles. Only a request to turn them off has False."""
 
     @property
     def zone(self) -> str:
@@ -147,6 +149,7 @@ class Federation:
             proxies=newer.proxies,
             service_exports=newer.service_exports,
             export_zone=newer.export_zone,
+            observer=newer.observer,
         )
 
     def is_shared(self, place: Place) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import socket
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -99,6 +100,14 @@ class Connection:
                 if response.status != http.client.OK:
                     raise StatusError(f"HTTP {response.status} for {path.partition('?')[0]}", response.status)
                 yield from response
+
+    def start_upgrade(self, path: str, headers: Mapping[str, str]) -> socket.socket:
+        """Ask for another protocol, and return the socket before the response. Raise RequestError."""
+        with self._convert_errors("GET", path):
+            self._transport.set_deadline(TIMEOUT_S)
+            self._transport.request("GET", path, headers=headers)
+        connection: socket.socket = self._transport.sock
+        return connection
 
     def close(self) -> None:
         """Close the connection."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -65,6 +66,11 @@ class ApiClient:
         with ignore_absence():
             return self.request("GET", path, accept=accept)
         return None
+
+    def start_upgrade(self, path: str, headers: dict[str, str]) -> socket.socket:
+        """Ask for a WebSocket, and return the socket before the response. Raise ProgramError."""
+        own, trust = self._read_credentials()
+        return client.Connection(self._server, trust).start_upgrade(path, own | headers)
 
     def get_path(self, api: str, resource: str) -> str:
         """Return the path of ``RESOURCE`` or ``RESOURCE/NAME`` in the pod's namespace."""

@@ -28,6 +28,7 @@ from meshkit.clusters.backends.kube_requests import Requests
 FIELD_MANAGER = "meshkit"
 MERGE_PATCH = "application/merge-patch+json"
 APPLY_PATCH = "application/apply-patch+yaml"
+MIN_TOKEN_S = 600
 
 # The maximum number of lines and bytes that history returns, and the number of bytes to read at a time. The API's
 # limitBytes would keep the oldest lines.
@@ -72,6 +73,11 @@ class KubeClient:
         path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
         answer = self._requests.json("POST", path, review, is_idempotent=True)
         return bool(answer["status"]["allowed"])
+
+    def request_token(self, account: str, namespace: str, audience: str) -> str:
+        body = {"spec": {"audiences": [audience], "expirationSeconds": MIN_TOKEN_S}}
+        path = build_path("ServiceAccount", namespace, account, "token")
+        return str(self._requests.json("POST", path, body, is_idempotent=True)["status"]["token"])
 
     def get(self, ref: Ref) -> Manifest | None:
         try:

@@ -1,6 +1,6 @@
 """Put the wrappers around the clients. A call passes them from left to right.
 
-Kubernetes: approval of deletions, leases, lost nodes.
+Kubernetes: approval of deletions, leases, lost nodes, observer.
 Helm:       approval of deletions, leases.
 Consul:     lease, reconnection (only for the page), failover (only with several servers).
 """
@@ -15,10 +15,12 @@ from meshkit.base.model.deletions import Approvals
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.helm import Helm
 from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.observer import ObserverClient
 from meshkit.clusters.lost_pods import NodeStates
 from meshkit.clusters.wrappers.deletions import GuardedHelm, GuardedKube
 from meshkit.clusters.wrappers.leases import LeasedConsul, LeasedHelm, LeasedKube
 from meshkit.clusters.wrappers.lost_nodes import NodeAwareKube
+from meshkit.clusters.wrappers.observed import ObservedKube
 from meshkit.clusters.wrappers.reconnections import FailoverConsul, ReconnectingConsul
 
 
@@ -32,16 +34,24 @@ class Guards:
     approvals: Approvals = field(default_factory=Approvals)
     leases: tuple[Callable[[], None], ...] = ()
     nodes: NodeStates | None = None
+    observers: Callable[[str], ObserverClient] | None = None
 
     def add(self, other: Guards) -> Guards:
         """Return guards with the other's approvals, and with everything else from both."""
-        return Guards(approvals=other.approvals, leases=self.leases + other.leases, nodes=other.nodes or self.nodes)
+        return Guards(
+            approvals=other.approvals,
+            leases=self.leases + other.leases,
+            nodes=other.nodes or self.nodes,
+            observers=other.observers or self.observers,
+        )
 
 
 def guard_kube(kube: Kube, cluster: str, guards: Guards) -> Kube:
     """Return a guarded client. ``cluster`` is the cluster's name in plans. Earlier approvals no longer apply."""
     if isinstance(kube, GuardedKube):
         kube = kube.unguarded
+    if guards.observers:
+        kube = ObservedKube(kube, guards.observers(cluster))
     if guards.nodes:
         kube = NodeAwareKube(kube, guards.nodes.get(cluster))
     for require in guards.leases:

@@ -40,6 +40,9 @@ class KubeWrapper:
     def can(self, permission: Permission) -> bool:
         return self._inner.can(permission)
 
+    def request_token(self, account: str, namespace: str, audience: str) -> str:
+        return self._inner.request_token(account, namespace, audience)
+
     def get(self, ref: Ref) -> Manifest | None:
         return self._inner.get(ref)
 

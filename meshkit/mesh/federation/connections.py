@@ -8,15 +8,20 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.events import Observer, ignore
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.base.model.observer import Request
 from meshkit.clusters import clients
 from meshkit.clusters.backends import name_resolution
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.clusters.backends.clock import SystemClock
 from meshkit.clusters.backends.consul import ConsulClient
+from meshkit.clusters.backends.consul.relayed import RelayedConsul
+from meshkit.clusters.backends.consul.transport import TIMEOUT_S
+from meshkit.clusters.backends.observer import ObserverClient, Response
 from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.lost_pods import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards, connect_on_use
@@ -60,9 +65,10 @@ class _ConsulConnections:
         self._state = state
         self._clock = SystemClock()
         self._nodes = NodeStates(self._clock, is_mesh_pod)
-        self._kube = GuardedKubes(kube, Guards(nodes=self._nodes))
+        self._observers = Once(lambda name: ObserverClient(lambda: kube[name], self._clock))
+        self._kube = GuardedKubes(kube, Guards(nodes=self._nodes, observers=self._observers))
         self._stack = stack
-        self._read_remote = Once(lambda: consul_access.read_credentials(state, federation, kube))
+        self._read_remote = Once(self._read_from_primary)
         self._open = Once(lambda name, _: self.open(name))
         self._open_server = Once(lambda name, pod, _: self._connect(self._datacenters[name], pod, self._stack))
 
@@ -77,6 +83,7 @@ class _ConsulConnections:
             server=self.get_server,
             clock=self._clock,
             nodes=self._nodes,
+            list_team_namespaces=lambda name: self._observers(name).list_team_namespaces(),
             observe=observe,
             timeout_s=timeout_s,
             resolve=name_resolution.resolve,
@@ -112,11 +119,26 @@ class _ConsulConnections:
             doubt_nodes=partial(self._nodes.doubt, name),
         ).open()
 
-    def _read_credentials(self) -> consul_access.Credentials:
+    def _read_credentials(self) -> consul_access.Credentials | MeshkitError:
+        """Return the credentials, or the reason why only the observers can read from Consul."""
         return consul_access.find_credentials(self._state) or self._read_remote()
 
-    def _connect(self, dc: Datacenter, pod: str, stack: ExitStack) -> ConsulClient:
+    def _read_from_primary(self) -> consul_access.Credentials | MeshkitError:
+        try:
+            return consul_access.read_credentials(self._state, self._federation, self._kube)
+        except (ForbiddenError, UnreachableError) as error:
+            if not self._federation.observer:
+                raise
+            return error
+
+    def _relay(self, dc: Datacenter, pod: str, path: str) -> Response:
+        (response,) = self._observers(dc.name).send(Request(pod, dc.namespace, HTTPS_PORT, [path], TIMEOUT_S[1]))
+        return response
+
+    def _connect(self, dc: Datacenter, pod: str, stack: ExitStack) -> Consul:
         held = self._read_credentials()
+        if isinstance(held, MeshkitError):
+            return RelayedConsul(dc.name, partial(self._relay, dc, pod), refusal=held)
         ca_file = stack.enter_context(_file(held.ca_certificate))
         port = stack.enter_context(self._kube[dc.name].forward(pod, dc.namespace, HTTPS_PORT))
         client = ConsulClient(dc.name, port, held.token.reveal(), ca_file)

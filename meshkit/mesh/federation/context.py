@@ -43,6 +43,8 @@ class Context(Session[Datacenter]):
     """The datacenters that this run has installed with new volumes, and that can't have replicated any data yet."""
     skipped: dict[Place, MeshkitError] = field(default_factory=dict, compare=False)
     """The namespaces whose proxies this run could not update, with the reasons."""
+    list_team_namespaces: Callable[[str], frozenset[str]] = field(default=lambda _: frozenset(), compare=False)
+    """Ask a datacenter's observer for the namespaces to which the team's role limits the user."""
     acquire_lease: Callable[[], None] = field(default=lambda: None, compare=False)
     """Raise MeshkitError if another run is changing the federation.
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -15,6 +15,7 @@ from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE, lis
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.pods import get_unready_reason
+from meshkit.clusters.programs.program import Program
 from meshkit.clusters.protected_objects import CRD, is_managed
 from meshkit.clusters.steps import Step
 from meshkit.mesh.federation.context import Context
@@ -53,16 +54,22 @@ STEP = Step(name=TASK, result="the controllers of ServiceExports are ready", pla
 
 
 def _compare(context: Context, dc: Datacenter) -> Iterator[tuple[Manifest, bool]]:
-    """Yield the objects to write, and whether they exist. The user's own namespace and CRDs stay as they are."""
     wanted = [
         create_namespace(SHARED_NAMESPACE),
         *definitions.create_all(),
         proxy_objects.create_controller_settings(context.federation, dc),
         *workloads.create_all(context.federation, dc),
     ]
+    return find_outdated(context, dc, wanted, workloads.PROGRAM)
+
+
+def find_outdated(
+    context: Context, dc: Datacenter, wanted: Sequence[Manifest], program: Program
+) -> Iterator[tuple[Manifest, bool]]:
+    """Yield the objects to write, and whether they exist. The user's own namespace and CRDs stay as they are."""
     existing = call_each(context.kube[dc.name].get, list(map(get_ref, wanted)), limit=4)
     for each, found in zip(wanted, existing, strict=True):
-        manifest = workloads.PROGRAM.keep_stored_archive(each, found)
+        manifest = program.keep_stored_archive(each, found)
         if found and not is_managed(found["metadata"]):
             if manifest["kind"] not in ("Namespace", CRD):
                 text = f"{get_ref(manifest)} already exists, and meshkit did not create it"

@@ -42,35 +42,35 @@ def create_for_controller() -> Iterator[Manifest]:
     yield create_object("ServiceAccount", CONTROLLER)
     yield from _create_admission_policy()
     in_cluster = [
-        _allow("", ["namespaces", "services"], WATCH),
-        _allow("apps", ["statefulsets"], WATCH),
-        _allow(GROUP, ["serviceexports"], WATCH),
-        _allow(GROUP, ["serviceexports/status", "serviceimports/status"], ["patch"]),
-        _allow(GROUP, ["serviceimports"], [*WATCH, *WRITE]),
-        _allow(DISCOVERY, ["endpointslices"], [*WATCH, *WRITE]),
+        allow("", ["namespaces", "services"], WATCH),
+        allow("apps", ["statefulsets"], WATCH),
+        allow(GROUP, ["serviceexports"], WATCH),
+        allow(GROUP, ["serviceexports/status", "serviceimports/status"], ["patch"]),
+        allow(GROUP, ["serviceimports"], [*WATCH, *WRITE]),
+        allow(DISCOVERY, ["endpointslices"], [*WATCH, *WRITE]),
     ]
     yield from _grant(CONTROLLER, in_cluster)
     in_namespace = [
-        _allow("", ["services"], WRITE),
-        _allow("", ["configmaps"], READ, names=[CONTROLLER_SETTINGS]),
-        _allow("", ["configmaps"], [*READ, *APPLY], names=[PROXY, PEERS]),
-        _allow("networking.k8s.io", ["networkpolicies"], [*READ, *APPLY], names=[PROXY]),
+        allow("", ["services"], WRITE),
+        allow("", ["configmaps"], READ, names=[CONTROLLER_SETTINGS]),
+        allow("", ["configmaps"], [*READ, *APPLY], names=[PROXY, PEERS]),
+        allow("networking.k8s.io", ["networkpolicies"], [*READ, *APPLY], names=[PROXY]),
     ]
     yield from _grant(CONTROLLER, in_namespace, SHARED_NAMESPACE)
 
 
 def create_for_proxies() -> Iterator[Manifest]:
     """Yield the right of the shared proxies to find the pods of all namespaces."""
-    return _grant(PROXY, [_allow(DISCOVERY, ["endpointslices"], WATCH)])
+    return _grant(PROXY, [allow(DISCOVERY, ["endpointslices"], WATCH)])
 
 
 def create_for_dns() -> Iterator[Manifest]:
     """Yield the account of the DNS server."""
     yield create_object("ServiceAccount", DNS_SERVER)
     rules = [
-        _allow("", ["namespaces", "services"], WATCH),
-        _allow(DISCOVERY, ["endpointslices"], WATCH),
-        _allow(GROUP, ["serviceimports"], WATCH),
+        allow("", ["namespaces", "services"], WATCH),
+        allow(DISCOVERY, ["endpointslices"], WATCH),
+        allow(GROUP, ["serviceimports"], WATCH),
     ]
     yield from _grant(DNS_SERVER, rules)
 
@@ -78,8 +78,8 @@ def create_for_dns() -> Iterator[Manifest]:
 def create_for_teams() -> Iterator[Manifest]:
     """Yield additions to the roles view and edit, which admin includes. Teams can't write ServiceImports."""
     rules = {
-        "view": _allow(GROUP, ["serviceexports", "serviceimports"], READ),
-        "edit": _allow(GROUP, ["serviceexports"], [*WRITE, "update", "deletecollection"]),
+        "view": allow(GROUP, ["serviceexports", "serviceimports"], READ),
+        "edit": allow(GROUP, ["serviceexports"], [*WRITE, "update", "deletecollection"]),
     }
     for name, rule in rules.items():
         role = create_object("ClusterRole", f"meshkit-exports-{name}", namespace="", rules=[rule])
@@ -87,7 +87,8 @@ def create_for_teams() -> Iterator[Manifest]:
         yield role
 
 
-def _allow(group: str, resources: Sequence[str], verbs: Sequence[str], names: Sequence[str] = ()) -> Manifest:
+def allow(group: str, resources: Sequence[str], verbs: Sequence[str], names: Sequence[str] = ()) -> Manifest:
+    """Return a rule of a role."""
     rule = {"apiGroups": [group], "resources": list(resources), "verbs": list(verbs)}
     return rule | {"resourceNames": list(names)} if names else rule
 

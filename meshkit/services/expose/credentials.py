@@ -12,6 +12,7 @@ import uuid
 from meshkit.base.kubernetes import secret_text
 from meshkit.base.model.changes import Change
 from meshkit.base.model.exposure import Place
+from meshkit.base.model.federation import Datacenter
 from meshkit.base.redaction.messages import remember
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.concurrent_calls import call_each
@@ -34,15 +35,15 @@ DESCRIPTION = "meshkit: proxies of "
 
 def create_secret(context: Context, place: Place) -> Manifest:
     """Return the Secret with a namespace's token, and with the CAs that its datacenter trusts."""
-    dc = context.get_cluster(place.datacenter)
+    data = create_secret_data(context, context.get_cluster(place.datacenter), get_identity(place))
+    return create_object("Secret", PROXY, place.namespace, data=data)
+
+
+def create_secret_data(context: Context, dc: Datacenter, identity: str) -> dict[str, str]:
+    """Return an identity's token and the CAs that a datacenter trusts, encoded for a Secret."""
     trusted = secret_text(context.kube[dc.name].get(Ref("Secret", CA, dc.namespace)), "tls.crt")
-    data = {"token": _derive_token(context, place), "ca.crt": trusted}
-    return create_object(
-        "Secret",
-        PROXY,
-        place.namespace,
-        data={key: base64.b64encode(value.encode()).decode() for key, value in data.items()},
-    )
+    data = {"token": derive_token(context, identity), "ca.crt": trusted}
+    return {key: base64.b64encode(value.encode()).decode() for key, value in data.items()}
 
 
 def write_secret(context: Context, place: Place) -> None:
@@ -61,7 +62,7 @@ def write_tokens(context: Context) -> None:
 
     def write(place: Place) -> None:
         identity = get_identity(place)
-        token = _derive_token(context, place)
+        token = derive_token(context, identity)
         description = f"{DESCRIPTION}{place}"
         rules = f'service "{identity}" {{ policy = "write" }}\nnode "{identity}" {{ policy = "write" }}'
         if stored_rules.get(identity) != rules:
@@ -80,7 +81,7 @@ def delete_unused_tokens(context: Context) -> None:
     """Delete the tokens of removed proxies, and those from before a rotation."""
     consul = context.consul(context.federation.primary.name)
     places = find_places(context.federation.all_exposures)
-    used = {create_accessor(_derive_token(context, place)) for place in places}
+    used = {create_accessor(derive_token(context, get_identity(place))) for place in places}
     for token in consul.tokens():
         if str(token.get("Description")).startswith(DESCRIPTION) and token["AccessorID"] not in used:
             consul.delete_token(token["AccessorID"])
@@ -122,9 +123,10 @@ def _renew(context: Context) -> None:
     delete_unused_tokens(context)
 
 
-def _derive_token(context: Context, place: Place) -> str:
+def derive_token(context: Context, identity: str) -> str:
+    """Return the token of an identity."""
     key = shared_state.read_secrets(context).tokens["bootstrap"].reveal()
-    token = str(uuid.UUID(bytes=hmac.digest(key.encode(), get_identity(place).encode(), "sha256")[:16], version=4))
+    token = str(uuid.UUID(bytes=hmac.digest(key.encode(), identity.encode(), "sha256")[:16], version=4))
     remember(token)
     return token
 

@@ -88,6 +88,10 @@ class Kube(Protocol):
         """Return whether the credentials have a permission."""
 
     @reads
+    def request_token(self, account: str, namespace: str, audience: str) -> str:
+        """Return a token of a ServiceAccount that lasts 10 minutes. The cluster stores nothing."""
+
+    @reads
     def get(self, ref: Ref) -> Manifest | None:
         """Return an object, or None if it does not exist."""
 

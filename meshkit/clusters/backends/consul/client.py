@@ -20,7 +20,7 @@ from meshkit.clusters.backends.base.consul import Keyring, Member
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.backends.consul.endpoints import Endpoints
 from meshkit.clusters.backends.consul.errors import NO_MESH_CA, UnknownTokenError
-from meshkit.clusters.backends.consul.transport import Transport
+from meshkit.clusters.backends.consul.transport import BaseTransport, Transport
 
 SERF_STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """Names of Serf's MemberStatus values. See https://pkg.go.dev/github.com/hashicorp/serf/serf#MemberStatus."""
@@ -35,12 +35,12 @@ REGISTER_ARGUMENTS = {
 """The argument of the library's ``catalog.register`` for each key of a catalog entry."""
 
 
-class ConsulClient:
-    """A client for the Consul servers of one datacenter, which it reaches through a port forward."""
+class ConsulApi:
+    """A client for the Consul servers of one datacenter, with any transport."""
 
-    def __init__(self, datacenter: str, port: int, token: str, ca_file: str) -> None:
+    def __init__(self, datacenter: str, transport: BaseTransport, token: str) -> None:
         self._datacenter = datacenter
-        self._transport = Transport(datacenter, port, ca_file)
+        self._transport = transport
         self._client = Endpoints(self._transport, token)
 
     def close(self) -> None:
@@ -255,6 +255,13 @@ class ConsulClient:
         data = "" if body is None else json.dumps(body)
         send = getattr(self._transport, method)
         return send(_parse_body, path, params=params, data=data, headers=headers)
+
+
+class ConsulClient(ConsulApi):
+    """A client that reaches a server through a port forward."""
+
+    def __init__(self, datacenter: str, port: int, token: str, ca_file: str) -> None:
+        super().__init__(datacenter, Transport(datacenter, port, ca_file), token)
 
 
 def _parse_body(response: consul_base.Response) -> Any:

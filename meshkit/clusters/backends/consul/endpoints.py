@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from consul.base import Consul
 
-from meshkit.clusters.backends.consul.transport import Transport
+from meshkit.clusters.backends.consul.transport import BaseTransport
 
 
 class Endpoints:
@@ -17,7 +17,7 @@ class Endpoints:
     dc = None
     consistency = "default"
 
-    def __init__(self, http: Transport, token: str) -> None:
+    def __init__(self, http: BaseTransport, token: str) -> None:
         self.http = http
         self.token = token
         self.acl = _Acl(self)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from abc import abstractmethod
 from collections.abc import Callable, Mapping
 from functools import partial, partialmethod
 from http import HTTPStatus
@@ -46,17 +47,75 @@ CONSISTENT_PATHS = ("/v1/acl/", "/v1/config/", "/v1/connect/")
 T = TypeVar("T")
 
 
-class Transport(consul_base.HTTPClient):  # type: ignore[misc]
-    """The connections to one server. All methods raise MeshkitError if a request fails.
+class BaseTransport(consul_base.HTTPClient):  # type: ignore[misc]
+    """The way to one server. All methods raise MeshkitError if a request fails."""
+
+    def __init__(self, datacenter: str, port: int) -> None:
+        super().__init__("127.0.0.1", port, "https")
+        self.base_uri = ""  # a connection pool needs paths instead of URLs
+        self._datacenter = datacenter
+
+    @abstractmethod
+    def close(self) -> None:
+        """Close idle connections."""
+
+    @abstractmethod
+    def read_certificate(self) -> str:
+        """Return the server's certificate in PEM format."""
+
+    @abstractmethod
+    def transfer_snapshot(self, method: str, token: str, content: spool.Content = b"") -> spool.Content:
+        """Send or receive a snapshot."""
+
+    @abstractmethod
+    def _exchange(self, method: str, target: str, data: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
+        """Send a request once, and return any response."""
+
+    def _send(  # noqa: PLR0913 - the library's arguments
+        self,
+        method: str,
+        callback: Callable[[consul_base.Response], T],
+        path: str,
+        *,
+        params: Any = None,
+        data: str = "",
+        headers: Mapping[str, str] | None = None,
+    ) -> T:
+        """Send a request, and pass a successful response to ``callback``. ``path`` is not escaped yet."""
+        if method == "GET" and path.startswith(CONSISTENT_PATHS):
+            params = [*(params or ()), ("consistent", "")]
+
+        def send() -> T:
+            response = self._exchange(method, self.uri(path, params), data, headers or {})
+            _check_status(response)
+            return callback(_convert(response))
+
+        return self._repeat(method, send)
+
+    def _repeat(self, method: str, send: Callable[[], T]) -> T:
+        """Call ``send``. After a lost connection, repeat a read, or a write that was not sent."""
+
+        def attempt() -> T:
+            with convert_errors(self._datacenter):
+                return send()
+
+        return repeat(attempt, is_safe=method == "GET", pauses_s=PAUSES_S)
+
+    get = partialmethod(_send, "GET")
+    put = partialmethod(_send, "PUT")
+    post = partialmethod(_send, "POST")
+    delete = partialmethod(_send, "DELETE")
+
+
+class Transport(BaseTransport):
+    """The connections to one server through a port forward.
 
     Verify server certificates, but not their dates. This machine's clock may be wrong, and meshkit must reach servers
     with an expired certificate to renew the certificate.
     """
 
     def __init__(self, datacenter: str, port: int, ca_file: str) -> None:
-        super().__init__("127.0.0.1", port, "https")
-        self.base_uri = ""  # a connection pool needs paths instead of URLs
-        self._datacenter = datacenter
+        super().__init__(datacenter, port)
         context = verify_like_go(ssl.create_default_context(cafile=ca_file))
         context.verify_flags = ssl.VerifyFlags(context.verify_flags | NO_CHECK_TIME)
         self._pool = TlsPool(self.host, port, maxsize=CONNECTIONS, ssl_context=context)
@@ -95,47 +154,15 @@ class Transport(consul_base.HTTPClient):  # type: ignore[misc]
 
         return self._repeat(method, transfer)
 
-    def _send(  # noqa: PLR0913 - the library's arguments
-        self,
-        method: str,
-        callback: Callable[[consul_base.Response], T],
-        path: str,
-        *,
-        params: Any = None,
-        data: str = "",
-        headers: Mapping[str, str] | None = None,
-    ) -> T:
-        """Send a request, and pass a successful response to ``callback``. ``path`` is not escaped yet."""
-        if method == "GET" and path.startswith(CONSISTENT_PATHS):
-            params = [*(params or ()), ("consistent", "")]
-
-        def send() -> T:
-            response = self._pool.urlopen(
-                method,
-                self.uri(path, params),
-                body=data.encode() or None,
-                headers={"Accept-Encoding": "gzip", **(headers or {})},
-                retries=False,
-                timeout=urllib3.Timeout(connect=TIMEOUT_S[0], read=TIMEOUT_S[1]),
-            )
-            _check_status(response)
-            return callback(_convert(response))
-
-        return self._repeat(method, send)
-
-    def _repeat(self, method: str, send: Callable[[], T]) -> T:
-        """Call ``send``. After a lost connection, repeat a read, or a write that was not sent."""
-
-        def attempt() -> T:
-            with convert_errors(self._datacenter):
-                return send()
-
-        return repeat(attempt, is_safe=method == "GET", pauses_s=PAUSES_S)
-
-    get = partialmethod(_send, "GET")
-    put = partialmethod(_send, "PUT")
-    post = partialmethod(_send, "POST")
-    delete = partialmethod(_send, "DELETE")
+    def _exchange(self, method: str, target: str, data: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
+        return self._pool.urlopen(
+            method,
+            target,
+            body=data.encode() or None,
+            headers={"Accept-Encoding": "gzip", **headers},
+            retries=False,
+            timeout=urllib3.Timeout(connect=TIMEOUT_S[0], read=TIMEOUT_S[1]),
+        )
 
 
 def _check_status(response: urllib3.BaseHTTPResponse) -> None:

@@ -32,7 +32,7 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
     if known is None or named.chart_version != known.chart_version:
         chart_versions.refuse_defect(named.chart_version)
     if known is None:
-        return switch_exports(named, is_wanted=named.service_exports)
+        return switch_observer(switch_exports(named, is_wanted=named.service_exports), is_wanted=named.observer)
     _refuse_federation_changes(named, known, named.primary.name if given is None else (given.get("primary") or ""))
     if get_chart(known).selects_consul and named.chart_version not in ("", known.chart_version):
         known = _remove_versions(known)
@@ -65,12 +65,18 @@ def resolve(named: Federation, known: Federation | None, given: Mapping[str, Any
         proxy_entries=named.proxy_entries,
         service_exports=switch_exports(known, is_wanted=named.service_exports).service_exports,
         export_zone=named.export_zone or known.export_zone,
+        observer=switch_observer(known, is_wanted=named.observer).observer,
     )
 
 
 def switch_exports(federation: Federation, *, is_wanted: bool | None) -> Federation:
     """Return a federation with or without ServiceExports. None leaves the choice as it is."""
     return federation if is_wanted is None else replace(federation, service_exports=is_wanted or None)
+
+
+def switch_observer(federation: Federation, *, is_wanted: bool | None) -> Federation:
+    """Return a federation with or without observers. None leaves the choice as it is."""
+    return federation if is_wanted is None else replace(federation, observer=is_wanted or None)
 
 
 def find_unnamed(named: Federation, known: Federation | None) -> tuple[Datacenter, ...]:

@@ -255,6 +255,7 @@ def _create_federation(form: FederationSchema, chart: ChartDescription) -> Feder
         chart_repo=form.chartRepo,
         image_registry=form.imageRegistry,
         dns=form.dns,
+        observer=form.observer if "observer" in form.model_fields_set else None,
         service_exports=form.serviceExports if "serviceExports" in form.model_fields_set else None,
         export_zone=form.exportZone,
         expose=tuple(entry.create_request() for entry in form.expose),

@@ -182,6 +182,7 @@ class FederationSchema(SharedSchema):
     chartRepo: str = Field("", description="the URL of a chart repository")
     imageRegistry: Registry = ""
     dns: Annotated[bool, Field(description="true or false")] = False
+    observer: Annotated[bool, Field(description="true or false")] = False
     serviceExports: Annotated[bool, Field(description="true or false")] = False
     exportZone: Literal["", "clusterset.local", "meshkit.local", "none"] = Field(
         "", description="clusterset.local, meshkit.local or none"

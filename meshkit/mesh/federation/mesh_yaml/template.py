@@ -45,6 +45,9 @@ namespace: {namespace}
 # serviceExports: true
 # exportNamespaces: [shop, team-*]
 
+# Install the read-only roles for on-call engineers and teams, and the observer through which they read the mesh.
+# observer: true
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {{backend: nearest}}
 
@@ -104,6 +107,7 @@ def dump(federation: Federation) -> str:
         "chartVersion": "" if federation.chart_path else federation.chart_version,
         "chartRepo": federation.chart_repo,
         "imageRegistry": federation.image_registry,
+        "observer": federation.observer,
         "serviceExports": federation.service_exports,
         "exportZone": federation.export_zone,
         "datacenters": {dc.name: {"context": dc.context, **_get_settings(dc)} for dc in federation.datacenters},

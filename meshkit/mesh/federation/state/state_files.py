@@ -78,7 +78,7 @@ class FederationIdentity:
         names = {dc.name for dc in self.federation.datacenters}
         data["proxies"] = [each.to_json() for each in self.federation.proxies if each.datacenter in names]
         data["exposures"] = [each.to_json() for each in self.federation.exposures]
-        for key in ("exposures", "proxies", "service_exports", "export_zone"):
+        for key in ("exposures", "proxies", "service_exports", "export_zone", "observer"):
             if not data[key]:
                 del data[key]
         return json.dumps({"id": self.id, "generation": self.generation, **data}, indent=2).encode()

@@ -1,0 +1,1 @@
+"""The observer's program, which relays a fixed list of pages."""

@@ -1,0 +1,126 @@
+"""Check a caller's request, send it to the pod, and pass the responses on."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import json
+import ssl
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+from http import HTTPStatus
+from http.client import HTTPException, HTTPResponse, IncompleteRead, RemoteDisconnected
+
+from meshkit.base.model.observer import BROKEN, CERTIFICATE, CLOSED, NAME, REFUSED, SILENT, UNREACHABLE, Request
+from meshkit.base.pod import client, gateways
+from meshkit.base.pod.errors import ProgramError
+from meshkit.base.pod.kubernetes import ApiClient, Object
+from meshkit.base.pod.transport import ServerVerification
+from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, GATEWAY_SELECTOR, HTTPS_PORT
+from meshkit.services.observer.pod import scopes, tunnels
+from meshkit.services.observer.pod.allowlist import AllowedPage, Allowlist
+from meshkit.services.observer.pod.errors import RelayError
+
+SECRET_S = 2
+"""The longest time for which the Secret is used without reading it again. A mounted one would lag for a minute."""
+
+NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. Like commands, the observer must reach servers with expired certificates."""
+
+HEADERS = ("date", "server", "x-consul-index", "x-envoy-upstream-service-time")
+ADDRESS_PARAMETERS = ("gateways", "back")
+"""The parameters of ``/hops`` that make a proxy connect to addresses."""
+
+
+@dataclass(frozen=True)
+class Relay:
+    """The relay of one cluster. Threads can share it."""
+
+    api: ApiClient
+    allowlist: Allowlist
+
+    def answer(self, request: Request) -> Iterator[Object]:
+        """Yield the lines that ``Request`` describes."""
+        try:
+            pages = self.allowlist.check(request, scopes.review(self.api, request.tokens))
+            for page in pages:
+                self._check_addresses(page)
+            with tunnels.connect(self.api, request) as tunnel:
+                yield {}  # restarts the caller's timeout
+                yield from self._read_pages(tunnel, request.port, pages)
+        except RelayError as error:
+            yield {"failure": error.failure, "reason": str(error)}
+        except ProgramError as error:
+            yield {"failure": BROKEN, "reason": str(error)}
+        except TimeoutError:
+            yield {"failure": SILENT, "reason": ""}
+        except RemoteDisconnected:
+            yield {"failure": CLOSED, "reason": ""}
+        except ssl.SSLCertVerificationError as error:
+            yield {"failure": UNREACHABLE, "reason": f"can't verify the server's certificate: {error.verify_message}"}
+        except (OSError, HTTPException, ValueError) as error:  # their texts can contain parts of the response
+            yield {"failure": UNREACHABLE, "reason": f"invalid response ({type(error).__name__})"}
+
+    def _check_addresses(self, page: AllowedPage) -> None:
+        """Raise RelayError if a proxy would connect to anything but a mesh gateway."""
+        wanted = {each for name in ADDRESS_PARAMETERS for each in page.query.get(name, "").split(",") if each}
+        if not wanted:
+            return
+        path = f"/api/v1/namespaces/{self.allowlist.consul_namespace}"
+        public = gateways.get_addresses(self.api.find(f"{path}/configmaps/{gateways.CONFIG_MAP}") or {})
+        pods = self.api.list_objects(f"{path}/pods", labelSelector=GATEWAY_SELECTOR)
+        own = {f"{address}:{GATEWAY_CONTAINER_PORT}" for pod in pods if (address := pod["status"].get("podIP"))}
+        if not wanted <= {*own, *map(str, public.values())}:
+            raise RelayError(REFUSED, "an address doesn't belong to a mesh gateway")
+
+    def _read_pages(self, tunnel: tunnels.Tunnel, port: int, pages: Sequence[AllowedPage]) -> Iterator[Object]:
+        if pages and port == HTTPS_PORT:
+            yield from self._read_consul(tunnel, pages)
+            return
+        for page in pages:
+            yield from _read_page(tunnel, page, {})
+
+    def _read_consul(self, tunnel: tunnels.Tunnel, pages: Sequence[AllowedPage]) -> Iterator[Object]:
+        token, trust = _read_credentials(self.api, time.monotonic() // SECRET_S)
+        stream = tunnels.TlsStream(tunnel, trust)
+        for page in pages:
+            if page.path == CERTIFICATE:
+                yield {"status": HTTPStatus.OK, "headers": {}, "took_s": 0.0}
+                yield {"text": stream.get_certificate()}
+            else:
+                yield from _read_page(stream, page, {"X-Consul-Token": token})
+
+
+def _read_page(stream: tunnels.Stream, page: AllowedPage, headers: dict[str, str]) -> Iterator[Object]:
+    began = time.monotonic()
+    with tunnels.get(stream, page.target, headers) as response:
+        kept = {name: value for name in HEADERS if (value := response.getheader(name))}
+        yield {"status": response.status, "headers": kept, "took_s": time.monotonic() - began}
+        yield from _read_body(response, page)
+
+
+def _read_body(response: HTTPResponse, page: AllowedPage) -> Iterator[Object]:
+    """Yield a body. Only a page that needs trimming is held in memory, because results of probes can be large."""
+    if page.trim and response.status == HTTPStatus.OK:
+        yield {"text": json.dumps(page.trim(json.loads(response.read(client.LIMIT))))}
+        return
+    chunks = iter(lambda: response.read(tunnels.CHUNK_BYTES), b"")
+    for text in codecs.iterdecode(chunks, "utf-8", errors="replace"):
+        yield {"text": text}
+    if response.length:  # with a size, read() accepts an early end
+        raise IncompleteRead(b"", response.length)
+
+
+@lru_cache(maxsize=1)
+def _read_credentials(api: ApiClient, _period: float) -> tuple[str, ServerVerification]:
+    """Return the read-only token, and the verification of Consul's servers."""
+    secret = api.request("GET", api.get_path("api/v1", f"secrets/{NAME}"))
+    try:
+        data = {key: base64.b64decode(secret["data"][key]).decode() for key in ("token", "ca.crt")}
+        trust = client.trust_ca_text(data["ca.crt"], "127.0.0.1")
+    except (KeyError, OSError, ValueError) as error:
+        raise ProgramError(f"Secret {NAME} is damaged") from error
+    trust.context.verify_flags = ssl.VerifyFlags(trust.context.verify_flags | NO_CHECK_TIME)
+    return data["token"], trust
