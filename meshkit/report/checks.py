@@ -15,18 +15,42 @@ SIGNS = {"pass": "✔", "warn": "!", "fail": "✘", "skip": "?"}
 
 
 def as_text(results: Sequence[CheckResult]) -> str:
-    """Return the check results as text, grouped by category, with hints and a summary."""
+    """Return the check results by category, with consequences below their cause, and a summary.
+
+    Checks that were skipped for the same reason share one line.
+    """
+    roots = [each for each in results if not each.caused_by]
+    skipped = Counter((each.detail, each.hint) for each in roots if each.verdict == "skip")
+    shared = {reason: number for reason, number in skipped.items() if number > 1}
+    shown = [each for each in roots if (each.detail, each.hint) not in shared]
     lines: list[str] = []
-    for category in dict.fromkeys(result.category for result in results):
+    for category in dict.fromkeys(result.category for result in shown):
         lines.append(category)
-        for result in (each for each in results if each.category == category):
-            detail = f": {result.detail}" if result.detail else ""
-            lines.append(f"  {SIGNS[result.verdict]} {result.check}{detail}")
-            if result.hint:
-                lines.append(f"      hint: {result.hint}")
-            if result.code and result.verdict in ("warn", "fail"):
-                lines.append(f"      details: meshkit explain {result.code}")
+        for result in (each for each in shown if each.category == category):
+            lines += _describe(result, [each for each in results if each.caused_by and each.caused_by == result.code])
+    if shared:
+        lines.append("skipped")
+    for hint in dict.fromkeys(hint for _, hint in shared):
+        lines += [f"  ? {number} checks: {detail}" for (detail, own), number in shared.items() if own == hint]
+        if hint:
+            lines.append(f"      hint: {hint}")
     return "\n".join([*lines, ", ".join(_summarize(results))])
+
+
+def _describe(result: CheckResult, consequences: Sequence[CheckResult]) -> Iterator[str]:
+    yield f"  {_format(result)}"
+    if result.hint:
+        yield f"      hint: {result.hint}"
+    if result.code and result.verdict in ("warn", "fail"):
+        yield f"      details: meshkit explain {result.code}"
+    if consequences:
+        yield "      consequences:"
+        yield from (f"        {_format(each)}" for each in consequences)
+
+
+def _format(result: CheckResult) -> str:
+    detail = f": {result.detail}" if result.detail else ""
+    return f"{SIGNS[result.verdict]} {result.check}{detail}"
 
 
 def as_json(results: Sequence[CheckResult]) -> list[dict[str, Any]]:

@@ -19,7 +19,7 @@ from meshkit.base.model.nodes import LostNode
 from meshkit.base.process import hints
 from meshkit.mesh.consul.names import SERVER_CERT
 from meshkit.report.deadline import deadline_as_json, describe_deadline
-from meshkit.report.formatting import NOTHING, Table, format_time
+from meshkit.report.formatting import NOTHING, Table, count, format_time
 
 COLUMNS = (
     "datacenter",
@@ -36,6 +36,7 @@ COLUMNS = (
 PLAIN_COLUMNS = ("cluster", "context", "kubernetes")
 SIGNS = {"error": "✘", "unknown": "?", "warning": "!"}
 MAX_PROBLEMS = 20
+MAX_CONSEQUENCES = 5
 
 MAX_LINKS = 20
 """Maximum number of links that the table lists completely. With more links, the table lists only broken links."""
@@ -76,6 +77,7 @@ def problem_as_json(problem: ListedProblem) -> dict[str, Any]:
         "text": problem.text,
         "fix": problem.fix,
         "code": problem.code,
+        "caused_by": problem.caused_by,
         "since": format_time(problem.since) if problem.since else None,
     }
 
@@ -115,14 +117,31 @@ def remarks(seen: FederationState) -> Iterator[str]:
 
 
 def describe_problems(problems: Sequence[ListedProblem]) -> Iterator[str]:
-    """Yield the first problems with their fixes."""
-    for each in problems[:MAX_PROBLEMS]:
-        is_named = each.subject == each.category or each.text.startswith(f"{each.subject}: ")
-        yield f"{SIGNS[each.severity]} {each.text if is_named else f'{each.subject}: {each.text}'}"
-        if each.fix:
-            yield f"    hint: {each.fix}"
-    if len(problems) > MAX_PROBLEMS:
-        yield f"{len(problems) - MAX_PROBLEMS:,} more problems; to list all of them, add --output json"
+    """Yield the first problems with their fixes. Their first consequences are indented, and have no fix."""
+    families: list[list[ListedProblem]] = []
+    for each in problems:
+        if each.caused_by and families:
+            families[-1].append(each)
+        else:
+            families.append([each])
+    shown = [family[: 1 + MAX_CONSEQUENCES] for family in families[:MAX_PROBLEMS]]
+    fixes = set()
+    for cause, *consequences in shown:
+        yield _describe_problem(cause)
+        if cause.fix and not (cause.severity == "unknown" and cause.fix in fixes):
+            yield f"    hint: {cause.fix}"
+        fixes.add(cause.fix)
+        if consequences:
+            yield "    consequences:"
+            yield from (f"      {_describe_problem(each)}" for each in consequences)
+    if hidden := len(problems) - sum(map(len, shown)):
+        yield f"{count(hidden, 'more problem')}; to list all of them, add --output json"
+
+
+def _describe_problem(problem: ListedProblem) -> str:
+    is_named = problem.subject == problem.category or problem.text.startswith(f"{problem.subject}: ")
+    text = problem.text if is_named else f"{problem.subject}: {problem.text}"
+    return f"{SIGNS[problem.severity]} {text}"
 
 
 def _get_verdict(seen: FederationState) -> str:

@@ -110,6 +110,20 @@ def test_all_views_report_broken_exposure(shop, world, tmp_path, code):
     assert f"✘ shop/api: {listed['problems'][0]['text']}" in shop.run("status", 1).out
 
 
+def test_all_views_report_full_volume(shop, world, tmp_path):
+    shop.eks.pod_logs["consul-server-0", "consul"] = "[ERROR] write raft/raft.db: no space left on device"
+    exit_code, codes = read_verdicts(shop, world, tmp_path)
+    assert (exit_code, codes[0]) == (1, "server_volume_full")
+    assert shop.run("check --deep", 1).out.count("the volume of consul-server-0 is full") == 1
+
+
+def test_missing_gateway_explains_silent_proxies(shop):
+    shop.eks.delete(Ref("Deployment", "consul-mesh-gateway", "consul"))
+    shop.states["eks"] = "unreachable"
+    causes = {each.code: each.caused_by for each in Fleet().mesh().status().problems}
+    assert causes["proxies_no_response"] == "gateway_not_ready"
+
+
 def test_few_failed_requests_are_a_warning(shop, world, tmp_path):
     set_outcomes(shop, failed=5)
     exit_code, codes = read_verdicts(shop, world, tmp_path)

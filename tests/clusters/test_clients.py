@@ -155,6 +155,14 @@ def test_missing_leader_is_unreachable_error(
     assert consul_clients.closed == len(consul_clients.made)
 
 
+def test_timeout_is_not_reported_as_missing_leader(consul_clients: type[FakeClient]) -> None:
+    mesh = FakeFederation()
+    runner.run(mesh.context())
+    consul_clients.answers = [UnreachableError("the request timed out")]
+    with ExitStack() as stack, pytest.raises(UnreachableError, match="server responds: the request timed out"):
+        connections._ConsulConnections(mesh.federation, mesh.state, mesh.clusters, stack).open("eks")
+
+
 def test_unreadable_token_is_read_only_once(consul_clients: type[FakeClient]) -> None:
     mesh = _started()
     away = mesh.clusters["aks"].faults

@@ -22,7 +22,9 @@ def test_text_matches_golden_file(golden: Callable[[str, str], None]) -> None:
 
 def test_json_keys() -> None:
     found = checks.as_json(RESULTS)
-    assert [entry.keys() for entry in found] == [{"code", "category", "check", "verdict", "detail", "hint"}] * 4
+    assert [entry.keys() for entry in found] == [
+        {"code", "category", "check", "verdict", "detail", "hint", "caused_by"}
+    ] * 4
     assert [entry["verdict"] for entry in found] == ["pass", "warn", "fail", "skip"]
 
 

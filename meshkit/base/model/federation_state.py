@@ -28,6 +28,16 @@ class ServerState:
 
 
 @dataclass(frozen=True)
+class FullVolume:
+    """The volume of a Consul server that has failed to write. ``claim`` is empty if the data is on the node's disk."""
+
+    pod: str
+    claim: str
+    is_certain: bool = True
+    """False if the errors have ended, and the free space can't be read."""
+
+
+@dataclass(frozen=True)
 class GatewayState:
     """A datacenter's mesh gateways. ``resolved`` are the IP addresses to which ``address`` resolves on this machine."""
 
@@ -154,6 +164,9 @@ class DatacenterState:
     renewal: RenewalState = field(default_factory=RenewalState)
     certificates_error: str = ""
     """Why the certificates are unknown, although the cluster responds."""
+    full_volumes: tuple[FullVolume, ...] = ()
+    volumes_error: str = ""
+    """Why the servers' logs, which show full volumes, can't be read."""
 
 
 @dataclass(frozen=True)
@@ -184,6 +197,8 @@ class CheckResult:
     detail: str
     hint: str
     code: str = ""
+    caused_by: str = ""
+    """The code of the check whose failure explains this result, or empty."""
 
 
 @dataclass(frozen=True)
@@ -202,6 +217,8 @@ class ListedProblem:
     datacenter: str = ""
     destination: str = ""
     since: float = 0.0
+    caused_by: str = ""
+    """The code of the problem that explains this one, or empty. Consequences directly follow their cause."""
 
 
 @dataclass(frozen=True)

@@ -53,6 +53,10 @@ class Problem:
     """When the problem began in Unix seconds, or 0 if that is unknown."""
     is_unreadable: bool = False
     """Whether data could not be read, so that the subject may be healthy or broken."""
+    caused_by: tuple[str, ...] = ()
+    """The checks whose failure explains this problem, in addition to those in ``Check.caused_by``."""
+    is_partial: bool = False
+    """Whether other replicas still do the work, so that the problem explains no other one."""
 
 
 Problems = Iterator[Problem]

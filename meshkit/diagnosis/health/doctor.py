@@ -20,15 +20,18 @@ from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common.evidence import DataSource, describe_errors
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, follow_up_issues
 from meshkit.diagnosis.trace.issues import Checked, DoctorReport
+from meshkit.diagnosis.trace.mesh.causes.control_plane import VOLUME_FULL
 from meshkit.diagnosis.trace.mesh.collect import registered, tokens
 from meshkit.diagnosis.trace.mesh.collect.gather import HANDSHAKES_END_S, Trace
 from meshkit.diagnosis.trace.mesh.collect.registered import Examined
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
+from meshkit.mesh.checks import volumes
 from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.context import Context
 
@@ -67,6 +70,8 @@ def examine(context: Context, observation: Observation | None = None, *, follow_
     paths = [path for _, examined in (*results.values(), *traced.values()) for path in examined]
     origins = _create_origins(context, exposed, paths) if follow_up else {}
     found, unread_details = follow_up_issues(issues.merge_issues(diagnoses, more, checks), origins)
+    if any(each.code == volumes.FULL.code for each in found):  # for a path that works, the volume is only a warning
+        found = tuple(each for each in found if each.code != VOLUME_FULL)
     missing = {**dict(describe_errors(errors | failed)), **exposed.unavailable}
     missing |= {each.result.code: each.result.detail for each in checks if each.result.verdict == "skip"}
     missing |= {f"trace of {each.route}": NO_VERDICT for each in diagnoses if each.verdict == "unknown"}
@@ -104,5 +109,5 @@ def _run_checks(observation: Observation) -> Iterator[Checked]:
     """Yield the results of the checks. Leave out those of exposures, whose issues the report lists one by one."""
     codes = {check.code: check.codes for check in select_checks(observation)}
     for result in evaluate(observation).checks:
-        if result.category != exposures.CATEGORY or result.code == exposures.EXPORT_PROBLEM:
+        if result.category != exposures.CATEGORY or result.code == EXPORT_PROBLEM:
             yield Checked(result, codes[result.code])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import fields, replace
 from datetime import UTC, datetime
 
@@ -16,10 +16,10 @@ from meshkit.base.model.federation_state import (
     ListedSeverity,
     Verdict,
 )
-from meshkit.base.model.problems import Problem
 from meshkit.base.model.shared_exposure import expose_controllers
-from meshkit.diagnosis.health import exposures, schedules
+from meshkit.diagnosis.health import exposures
 from meshkit.diagnosis.health.catalog import select_checks
+from meshkit.diagnosis.health.consequences import Detection, find_causes
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
@@ -28,9 +28,6 @@ from meshkit.mesh.checks.check import Check, create_result, fill_fix, get_verdic
 
 SEVERITY_BY_VERDICT: dict[Verdict, ListedSeverity] = {"fail": "error", "skip": "unknown", "warn": "warning"}
 LISTED_ORDER = [SEVERITY_BY_VERDICT[each] for each in WORST_FIRST]
-
-CONSEQUENCES = frozenset({"wan_member_not_alive", "remote_server_unhealthy", "remote_service_missing"})
-"""Checks that fail for each pair of datacenters after a path or a cluster is lost. The problems list only that loss."""
 
 
 def evaluate(observation: Observation) -> FederationState:
@@ -49,45 +46,67 @@ def evaluate_exposures(summary: ExposureSummary) -> tuple[ListedProblem, ...]:
 def _run(
     observation: Observation, checks: Sequence[Check[Observation]]
 ) -> tuple[tuple[CheckResult, ...], tuple[ListedProblem, ...]]:
-    results: list[CheckResult] = []
-    problems: list[ListedProblem] = []
-    for check in checks:
-        found = tuple(check.detect(observation))
-        results.append(create_result(observation, check, found))
-        problems += _list_problems(observation, check, found)
-    problems = list(dict.fromkeys(problems))  # several checks can miss the same data
-    if any(map(_is_loss, problems)):
-        problems = [each for each in problems if each.code not in CONSEQUENCES]
-    problems.sort(key=lambda problem: LISTED_ORDER.index(problem.severity))
-    return tuple(results), tuple(problems)
+    by_check = [(check, [Detection(check, each) for each in check.detect(observation)]) for check in checks]
+    found = [each for _, own in by_check for each in own]
+    causes = find_causes(found)
+    results = [_create_result(observation, check, own, causes) for check, own in by_check]
+    positions = {check.code: number for number, check in enumerate(checks)}
+    results.sort(key=lambda each: (positions[each.caused_by or each.code], bool(each.caused_by)))
+    return tuple(results), _list_problems(observation, found, causes)
+
+
+def _create_result(
+    observation: Observation, check: Check[Observation], own: Sequence[Detection], causes: Mapping[Detection, Detection]
+) -> CheckResult:
+    """Return a check's result. It is a consequence only if all its problems are."""
+    ordered = sorted(own, key=lambda each: each in causes)
+    result = create_result(observation, check, [each.problem for each in ordered])
+    cause = causes.get(ordered[0]) if ordered else None
+    return replace(result, caused_by=cause.check.code) if cause else result
 
 
 def _list_problems(
-    observation: Observation, check: Check[Observation], problems: Sequence[Problem]
-) -> Iterator[ListedProblem]:
-    """Yield an entry for each problem with its own subject, and one for each datacenter with other problems."""
+    observation: Observation, found: Sequence[Detection], causes: Mapping[Detection, Detection]
+) -> tuple[ListedProblem, ...]:
+    """Return each cause followed by its consequences. The most severe of these problems decides their position."""
+    effects = defaultdict(list)
+    for effect, cause in causes.items():
+        if not effect.check.repeats_cause:
+            effects[cause].append(effect)
+    families = []
+    for group in _group([each for each in found if each not in causes]):
+        first = _create_entry(observation, group)
+        following = _group([effect for each in group for effect in effects[each]])
+        families.append([first, *(_create_entry(observation, each, first.code) for each in following)])
+    families.sort(key=lambda family: min(LISTED_ORDER.index(each.severity) for each in family))
+    return tuple(dict.fromkeys(each for family in families for each in family))  # checks can miss the same data
+
+
+def _group(found: Sequence[Detection]) -> list[list[Detection]]:
+    """Return a group for each problem with its own subject, and one for a check's other problems in a datacenter."""
     groups = defaultdict(list)
-    for number, each in enumerate(problems):
-        groups[number if each.subject else each.datacenter].append(each)
-    for group in groups.values():
-        first = group[0]
-        is_unreachable = check is clusters.REACHABLE  # the cluster itself may be healthy
-        yield ListedProblem(
-            severity="unknown" if is_unreachable else SEVERITY_BY_VERDICT[get_verdict(check, first)],
-            subject=first.datacenter if is_unreachable else first.subject or check.category,
-            text=join_texts(group),
-            fix=fill_fix(first.fix or check.fix, group, observation),
-            code=first.code or check.code,
-            category=check.category,
-            datacenter=first.datacenter,
-            destination=first.destination,
-            since=first.since,
-        )
+    for number, each in enumerate(found):
+        groups[each.check.code, number if each.problem.subject else each.problem.datacenter].append(each)
+    return list(groups.values())
 
 
-def _is_loss(problem: ListedProblem) -> bool:
-    is_broken_path = problem.code == schedules.FAILING.code and problem.severity == "error" and problem.destination
-    return bool(is_broken_path) or problem.code == clusters.REACHABLE.code
+def _create_entry(observation: Observation, group: Sequence[Detection], caused_by: str = "") -> ListedProblem:
+    check = group[0].check
+    problems = sorted((each.problem for each in group), key=lambda each: WORST_FIRST.index(get_verdict(check, each)))
+    first = problems[0]
+    is_unreachable = check is clusters.REACHABLE  # the cluster itself may be healthy
+    return ListedProblem(
+        severity="unknown" if is_unreachable else SEVERITY_BY_VERDICT[get_verdict(check, first)],
+        subject=first.datacenter if is_unreachable else first.subject or check.category,
+        text=join_texts(problems),
+        fix=fill_fix(first.fix or check.fix, problems, observation),
+        code=first.code or check.code,
+        category=check.category,
+        datacenter=first.datacenter,
+        destination="" if first.destination == first.datacenter else first.destination,
+        since=first.since,
+        caused_by=caused_by,
+    )
 
 
 def _describe_scope(observation: Observation) -> str:

@@ -5,21 +5,35 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
-from meshkit.base.kubernetes import kubectl
+from meshkit.base.model.exposure import NONE
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
+from meshkit.base.model.shared_exposure import expose_controllers
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
+from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM, create_hint
 from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
+from meshkit.diagnosis.trace.issues import Issue
+from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
-from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, State
-from meshkit.services.exports.pod.documents import Problem as ExportProblem
+from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, State
 
 CATEGORY = "exposures"
-EXPORT_PROBLEM = "export_problem"
 DEEP = "list the causes and their fixes: meshkit check --deep"
 OF_PROXIES = frozenset(cause.code for cause in PROXY_CAUSES)
 OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity != "note") - OF_PROXIES
+
+ON_LINKS = frozenset({"proxies_no_response", "proxies_handshakes_failing", "requests_failing"})
+CAUSED_BY: dict[str, tuple[str, ...]] = {
+    **dict.fromkeys(ON_LINKS, origins.LINK),
+    "proxies_cannot_renew": origins.QUERIES,
+    "proxies_certificate_expired": origins.SERVERS,
+    "proxies_consul_failed": origins.SERVERS,
+    "proxies_not_ready": origins.NODE,
+}
+"""The checks whose failure explains a cause of an exposure."""
+
+OUTAGES = frozenset({"AnswerLost", "ClusterSilent", "NoMembers", IMPORT_FAILED, NO_ROOM})
+"""Why valid exports fail. An invalid export is only a warning, so that one team's mistake fails nobody's pipeline."""
 
 
 def _find_problems(codes: Collection[str], observation: Observation) -> Problems:
@@ -27,6 +41,8 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
     for issue in summary.issues:
         if issue.code in codes:
             first, *others = sorted({summary.exposures[path] for path in issue.paths})
+            peer = _find_peer(observation, issue)
+            is_local = issue.code in ON_LINKS and not peer
             yield Problem(
                 issue.text,
                 issue.datacenter,
@@ -34,38 +50,45 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
                 severity=issue.severity,
                 code=issue.code,
                 subject=f"{first} and {len(others)} more" if others else first,
+                destination=peer,
+                caused_by=() if is_local else CAUSED_BY.get(issue.code, ()),
             )
     for name, why in summary.unavailable.items():
-        hint = "first fix the failed checks above, or your access to the namespaces"
+        hint = "check that the cluster responds, and that you may read the namespace"
         yield Problem(f"could not check {name}: {why}", fix=hint, is_unreadable=True, code="exposure_unavailable")
+
+
+def _find_peer(observation: Observation, issue: Issue) -> str:
+    """Return the other end of the only link that an issue depends on, or an empty string."""
+    names: set[str] = set()
+    if issue.code == "proxies_cannot_renew":
+        names = {dc.name for dc in observation.datacenters if dc.primary}
+    elif issue.code in ON_LINKS:
+        names = {end.partition("/")[0] for path in issue.paths for end in path.split(" to ")}
+    names.discard(issue.datacenter)
+    return names.pop() if len(names) == 1 else ""
 
 
 def _find_export_problems(observation: Observation) -> Problems:
     reading = observation.exposed.exports
+    controllers = expose_controllers([dc.name for dc in observation.datacenters], NONE)
+    peers = {each.full_name: each.sources[0].datacenter for each in controllers}
     for dc in observation.datacenters:
         if error := reading.errors.get(dc.name):
             text = f"could not check the exports of {dc.name}: {error.text}"
             yield Problem(text, dc.name, fix=error.hint, is_unreadable=True)
         for each in reading.states.get(dc.name, State()).problems:
-            severity: Severity = "error" if each.is_error else "warning"
+            severity: Severity = "error" if each.is_error and each.reason in OUTAGES else "warning"
             text = f"{each.text} ({dc.name}/{each.export})"
             yield Problem(
-                text, dc.name, fix=_create_export_hint(dc.context, each), severity=severity, subject=each.export
+                text,
+                dc.name,
+                fix=create_hint(dc.context, each),
+                severity=severity,
+                subject=each.export,
+                destination=peers.get(each.export, ""),
+                caused_by=origins.LINK if each.export in peers else (),
             )
-
-
-def _create_export_hint(context: str, problem: ExportProblem) -> str:
-    namespace, _, name = problem.export.partition("/")
-    command = kubectl(context, namespace)
-    if namespace == SHARED_NAMESPACE:
-        return f"first fix the other problems, then read the log: {command} logs deployment/{CONTROLLER}"
-    if problem.reason == NO_ROOM:
-        return "let teams export fewer ports or pods; list the exports: meshkit expose list"
-    if problem.reason == TOO_MANY_RANGES:
-        return "list the exports: meshkit expose list"
-    if problem.reason == IMPORT_FAILED:
-        return f"remove this obstacle, and wait for the import: {command} get serviceimports"
-    return f"correct the export or its Service: {command} describe serviceexport {name}"
 
 
 def _has_exports(observation: Observation) -> bool:

@@ -19,7 +19,7 @@ from meshkit.diagnosis.health import gateway_limits, paths
 from meshkit.diagnosis.health.observation import Observation, Unreadable
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.collect import survey
-from meshkit.mesh.federation import drift, observe, placement
+from meshkit.mesh.federation import drift, observe, placement, server_volumes
 from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader
 from meshkit.probes.node_control import collector_reader
@@ -81,7 +81,7 @@ def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> D
     alone = FederationState(
         federation=context.federation.name, seen_at=context.clock.now(), datacenters=(state,), links=()
     )
-    return placement.add(context, alone).datacenters[0]
+    return server_volumes.add(context, placement.add(context, alone)).datacenters[0]
 
 
 def read_plain_state(session: AnySession, cluster: Cluster) -> DatacenterState:
@@ -113,7 +113,7 @@ def has_schedule(session: AnySession, cluster: Cluster) -> bool:
 
 
 def _read_state(context: Context) -> FederationState:
-    return placement.add(context, observe.observe(context, drift.create_finder(context)))
+    return server_volumes.add(context, placement.add(context, observe.observe(context, drift.create_finder(context))))
 
 
 def _read_all_workloads(session: AnySession) -> dict[str, Workloads]:

@@ -1,7 +1,7 @@
 """List the checks of Consul and its clusters. ``health.catalog`` adds those that need more than their state."""
 
 from meshkit.base.model.federation_state import FederationState
-from meshkit.mesh.checks import clusters, envoys, failover, gateways, nodes, servers, settings, trust, wan
+from meshkit.mesh.checks import clusters, envoys, failover, gateways, nodes, servers, settings, trust, volumes, wan
 from meshkit.mesh.checks.check import Check
 
 FEDERATION_CHECKS: tuple[Check[FederationState], ...] = (
@@ -9,6 +9,7 @@ FEDERATION_CHECKS: tuple[Check[FederationState], ...] = (
     nodes.LOST,
     *nodes.SPREADING,
     *trust.CHECKS,
+    volumes.FULL,
     *servers.CHECKS,
     *gateways.CHECKS,
     gateways.EXPOSURE,

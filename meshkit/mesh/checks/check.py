@@ -42,6 +42,10 @@ class Check(Generic[S_contra]):
     severity: Severity = "error"
     codes: frozenset[str] = frozenset()
     applies: Callable[[S_contra], bool] = lambda _: True
+    caused_by: tuple[str, ...] = ()
+    """The checks whose failure in the same datacenter, or on the same link, explains this check's problems."""
+    repeats_cause: bool = False
+    """Whether an explained problem adds nothing to its cause, so that ``meshkit status`` leaves it out."""
 
 
 def create_unreadable(datacenter: str, text: str) -> Problem:

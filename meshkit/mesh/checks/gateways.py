@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshkit.base.model.federation import host_port
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check, create_unreadable
 
 
@@ -17,7 +18,8 @@ def _find_missing_address(state: FederationState) -> Problems:
 def _find_not_ready(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if not dc.error and (dc.gateway.ready < dc.gateway.desired or not dc.gateway.desired):
-            yield Problem(f"{dc.name}: {dc.gateway.ready} of {dc.gateway.desired} gateway pods are ready", dc.name)
+            text = f"{dc.name}: {dc.gateway.ready} of {dc.gateway.desired} gateway pods are ready"
+            yield Problem(text, dc.name, is_partial=dc.gateway.ready > 0)
 
 
 def _find_unknown(state: FederationState) -> Problems:
@@ -25,7 +27,8 @@ def _find_unknown(state: FederationState) -> Problems:
     for dc in state.datacenters:
         unknown = names - dc.consul.gateways if dc.consul else set()
         if unknown:
-            yield Problem(f"{dc.name} has no addresses for the mesh gateways of {', '.join(sorted(unknown))}", dc.name)
+            text = f"{dc.name} has no addresses for the mesh gateways of {', '.join(sorted(unknown))}"
+            yield Problem(text, dc.name, destination=min(unknown))
 
 
 def _find_unresolved(state: FederationState) -> Problems:
@@ -119,6 +122,7 @@ CHECKS = (
         fact="all mesh gateway pods are ready",
         fix="find out why pods are missing or not ready: {kubectl} describe deployments,pods -l component=mesh-gateway",
         detect=_find_not_ready,
+        caused_by=origins.NODE,
         needs="cluster",
         codes=frozenset({"gateway_down", "gateway_degraded"}),
     ),
@@ -129,6 +133,7 @@ CHECKS = (
         fix="allow connections from all datacenters to the primary datacenter's gateway. "
         "Show the gateway's address with: meshkit status",
         detect=_find_unknown,
+        caused_by=origins.QUERIES,
         codes=frozenset({"gateway_not_known"}),
     ),
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.base.platforms.catalog import get_platform
+from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul import upgrades, versions
 
@@ -65,6 +66,7 @@ CHECKS = (
         fact="all Consul servers are ready",
         fix="find out why pods are missing or not ready: {kubectl} describe statefulsets,pods -l component=server",
         detect=_find_not_ready,
+        caused_by=origins.SERVER_HOST,
         needs="cluster",
     ),
     Check(
@@ -73,6 +75,7 @@ CHECKS = (
         fact="Consul servers respond in all datacenters",
         fix=READ_LOGS,
         detect=_find_unreachable,
+        caused_by=(*origins.SERVER_HOST, "certificate_invalid", "server_not_ready"),
         needs="cluster",
         codes=frozenset({"servers_unreachable"}),
     ),
@@ -82,6 +85,7 @@ CHECKS = (
         fact="all datacenters have a Consul leader",
         fix=READ_LOGS,
         detect=_find_no_leader,
+        caused_by=(*origins.SERVER_HOST, "server_not_ready"),
         codes=frozenset({"no_leader"}),
     ),
     Check(

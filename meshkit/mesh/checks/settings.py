@@ -2,16 +2,32 @@
 
 from __future__ import annotations
 
+import re
+
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks import origins, wan
 from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.config_entries import GATEWAY_MODE
 
+NO_CONNECTION = re.compile(
+    r"failed to get conn|No path to datacenter|no server currently reachable|No cluster leader"
+    r"|i/o (timeout|deadline)|connection (refused|reset)|EOF"
+)
+"""Consul's errors for a request that the primary datacenter hasn't answered."""
+WRONG_SETTINGS = re.compile(r"ACL not found|Permission denied|is disabled")
+
 
 def _find_replication_problem(state: FederationState) -> Problems:
+    primary = next((dc.name for dc in state.datacenters if dc.primary), "")
     for dc in state.datacenters:
-        if dc.consul and dc.consul.replication:
-            yield Problem(f"{dc.name}: {dc.consul.replication}", dc.name)
+        if not dc.consul or not (reason := dc.consul.replication):
+            continue
+        fix = ""
+        if primary and NO_CONNECTION.search(reason):
+            fix = f"repair the link to {primary}; replication then resumes. {wan.format_trace(dc.name, primary)}"
+        causes = () if WRONG_SETTINGS.search(reason) else origins.QUERIES
+        yield Problem(f"{dc.name}: {reason}", dc.name, fix=fix, destination=primary, caused_by=causes)
 
 
 def _find_wrong_gateway_mode(state: FederationState) -> Problems:

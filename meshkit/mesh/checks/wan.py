@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem, Problems
+from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
 from meshkit.mesh.consul.names import probe_service
 
 CODES = frozenset({"wan_member_failed", "servers_apart"})
-ALLOW_GATEWAYS = (
-    "allow connections between all datacenters and the mesh gateways. Show the gateways' addresses with: meshkit status"
-)
+ALLOW = "allow connections between all datacenters and the mesh gateways"
+ALLOW_GATEWAYS = f"{ALLOW}. Show the gateways' addresses with: meshkit status"
 AFTER_NODE_LOSS = (
     "wait 2 minutes until Consul has replaced its connections through the lost node, then run: meshkit check"
 )
@@ -34,11 +34,13 @@ def _find_failed_members(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.consul:
             if dc.name in missing:
-                yield Problem(f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}", dc.name)
+                text = f"the WAN pool of {dc.name} lacks {', '.join(missing[dc.name])}"
+                yield Problem(text, dc.name, destination=missing[dc.name][0].rpartition(".")[2])
             for name, status in dc.consul.wan.items():
                 if name in expected and status != "alive":
-                    hint = _create_hint(state, dc.name, name.rpartition(".")[2])
-                    yield Problem(f"{dc.name} marks {name} as {status}", dc.name, fix=hint)
+                    other = name.rpartition(".")[2]
+                    hint = _create_hint(state, dc.name, other)
+                    yield Problem(f"{dc.name} marks {name} as {status}", dc.name, fix=hint, destination=other)
 
 
 def _find_old_addresses(state: FederationState) -> Problems:
@@ -63,8 +65,16 @@ def _find_old_addresses(state: FederationState) -> Problems:
 
 def _find_broken_links(state: FederationState) -> Problems:
     for link in (each for each in state.links if each.is_known and not each.healthy):
-        text = f"{link.source} to {link.target}: {link.reason}"
-        yield Problem(text, link.source, fix=_create_hint(state, link.source, link.target))
+        text = f"broken link from {link.source} to {link.target}: {link.reason}"
+        hint = _create_hint(state, link.source, link.target) or f"{ALLOW}. {format_trace(link.source, link.target)}"
+        yield Problem(text, link.source, fix=hint, destination=link.target)
+
+
+def format_trace(here: str, there: str) -> str:
+    """Return the last sentence of a hint about the link between two datacenters."""
+    source = f"{here}/{probe_service(here)}"
+    destination = f"{there}/{probe_service(there)}"
+    return f"Find the broken hop: meshkit trace {source} {destination}"
 
 
 def _create_hint(state: FederationState, *datacenters: str) -> str:
@@ -79,7 +89,7 @@ def _find_missing_services(state: FederationState) -> Problems:
         for other, services in dc.consul.catalogs.items():
             if probe_service(other) not in services:
                 text = f"{dc.name} can't find service {probe_service(other)} in the catalog of {other}"
-                yield Problem(text, other, fix=_create_hint(state, dc.name, other))
+                yield Problem(text, other, fix=_create_hint(state, dc.name, other), destination=dc.name)
 
 
 ADDRESSES = Check(
@@ -98,6 +108,8 @@ CHECKS = (
         fact="all datacenters report all Consul servers as alive",
         fix=ALLOW_GATEWAYS,
         detect=_find_failed_members,
+        caused_by=origins.QUERIES,
+        repeats_cause=True,
         codes=CODES,
     ),
     ADDRESSES,
@@ -107,6 +119,8 @@ CHECKS = (
         fact="each datacenter reaches the Consul servers of all other datacenters",
         fix=ALLOW_GATEWAYS,
         detect=_find_broken_links,
+        caused_by=(*origins.SERVERS, *origins.NETWORK),
+        repeats_cause=True,
         codes=CODES,
     ),
     Check(
@@ -116,5 +130,7 @@ CHECKS = (
         fix="first fix the connection if datacenters don't reach each other. Then read the log of the container that "
         "registers the probe: {kubectl} logs -l app=mesh-probe,release=mesh-probe -c register --tail 50",
         detect=_find_missing_services,
+        caused_by=origins.QUERIES,
+        repeats_cause=True,
     ),
 )

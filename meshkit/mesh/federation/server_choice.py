@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass
 
 from meshkit.base.errors import MeshkitError, UnreachableError
@@ -60,25 +60,40 @@ class Servers:
             avoided = {get_value(pod, "status.podIP") for pod in pods if get_lost_node(pod)}
             began_s = self.clock.monotonic()
             while (waited_s := self.clock.monotonic() - began_s) < ELECTION_S:
-                if (client := self._find_led(pods, avoided if waited_s < HEARTBEAT_S else ())) is not None:
+                client, _ = self._find_led(pods, avoided if waited_s < HEARTBEAT_S else ())
+                if client is not None:
                     return client
                 self.clock.sleep(ELECTION_POLL_S)
-        if (client := self._find_led(pods, ())) is not None:
+        client, silence = self._find_led(pods, ())
+        if client is not None:
             return client
+        if silence and not lost:
+            text = f"no Consul server responds: {silence.text}"
+            raise UnreachableError(text, silence.hint, scope=self.datacenter) from silence
         reason = f": {describe_lost(lost)}" if lost else ""
         raise UnreachableError(f"no reachable Consul server has a leader yet{reason}", scope=self.datacenter)
 
-    def _find_led(self, pods: Sequence[Manifest], avoided: Collection[str]) -> Consul | None:
-        """Also try pods that are not ready, because the kubelet reports readiness with a delay."""
+    def _find_led(
+        self, pods: Sequence[Manifest], avoided: Collection[str]
+    ) -> tuple[Consul | None, MeshkitError | None]:
+        """Return the client of a server with a leader, or the first error if no server has responded.
+
+        Also try pods that are not ready, because the kubelet reports readiness with a delay.
+        """
+        errors = []
         running = [pod for pod in pods if get_value(pod, "status.phase") == "Running" and not get_lost_node(pod)]
         for pod in sorted(running, key=lambda pod: (not is_ready(pod), get_name(pod))):
-            with ExitStack() as attempt, suppress(UnreachableError):  # try the next server
-                client = self.connect(get_name(pod), attempt)
-                leader = client.leader().rpartition(":")[0].strip("[]")
+            with ExitStack() as attempt:
+                try:
+                    client = self.connect(get_name(pod), attempt)
+                    leader = client.leader().rpartition(":")[0].strip("[]")
+                except UnreachableError as error:
+                    errors.append(error)
+                    continue
                 if leader and leader not in avoided:
                     self.stack.push(attempt.pop_all())
-                    return client
-        return None
+                    return client, None
+        return None, errors[0] if errors and len(errors) == len(running) else None
 
 
 def _list_lost(pods: Sequence[Manifest]) -> frozenset[str]:

@@ -3,7 +3,7 @@
 import pytest
 
 from meshkit.cli import exit_codes
-from meshkit.diagnosis.health import evaluator
+from meshkit.diagnosis.health import exposures
 from meshkit.diagnosis.health.catalog import CHECKS
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES
@@ -18,7 +18,8 @@ OF_CAUSES = {cause.code for cause in (*MESH_CAUSES, *EXPOSURE_CAUSES)}
     ("used", "known"),
     [
         pytest.param({code for check in CHECKS for code in check.codes}, OF_CAUSES, id="causes of checks"),
-        pytest.param(evaluator.CONSEQUENCES, OF_CHECKS, id="consequences"),
+        pytest.param({code for check in CHECKS for code in check.caused_by}, OF_CHECKS, id="origins"),
+        pytest.param(set(exposures.CAUSED_BY), OF_CAUSES, id="consequences"),
         pytest.param(issues.DENIALS, OF_CAUSES, id="denials"),
         pytest.param({*health.REASONS.values(), health.NO_ENVOY}, OF_CAUSES, id="metrics of proxies"),
         pytest.param(exit_codes.UNREACHABLE, OF_CHECKS | OF_CAUSES, id="exit codes"),

@@ -13,6 +13,7 @@ from meshkit.base.model.federation_state import (
     CertificateState,
     EnvoyState,
     FederationState,
+    FullVolume,
     GatewayState,
     LinkState,
     ServerState,
@@ -84,6 +85,11 @@ def test_run_passes_for_healthy_federation(healthy: FederationState) -> None:
 
 
 BROKEN = {
+    "server_volume_full": (
+        lambda s: with_eks(s, full_volumes=(FullVolume("consul-server-0", "data"),)),
+        "fail",
+        "eks: the volume of consul-server-0 is full, so Consul can't store changes",
+    ),
     "api_server_unreachable": (lambda s: with_eks(s, error="eks: no answer"), "fail", "eks: no answer"),
     "clocks_differ": (lambda s: with_eks(s, skew_s=31.0), "fail", "the clock of aks is 31 s behind that of eks"),
     "configuration_drift": (
@@ -210,7 +216,7 @@ BROKEN = {
     "remote_server_unhealthy": (
         lambda s: replace(s, links=(LinkState("aks", "eks", healthy=False, reason="no path"),)),
         "fail",
-        "aks to eks: no path",
+        "broken link from aks to eks: no path",
     ),
     "remote_service_missing": (
         lambda s: with_consul(s, catalogs={"aks": frozenset(), "eks": frozenset({"mesh-probe-eks"})}),

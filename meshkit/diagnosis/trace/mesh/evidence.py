@@ -12,6 +12,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from meshkit.base.errors import MeshkitError
+from meshkit.base.model.federation_state import FullVolume
 from meshkit.base.model.nodes import LostNode
 from meshkit.diagnosis.trace.common.consul_values import Chain, HealthCheck, Instance, Rule
 from meshkit.diagnosis.trace.common.evidence import CLIENT_ERROR, SERVER_ERROR, DataSource, Pod
@@ -107,6 +108,7 @@ class PathEnd:
     """The numbers of gateway pods and of the service's pods on lost nodes. ``gateway_pods`` lacks these gateways."""
     has_lost_service: bool = False
     """Whether all healthy instances of the service are on lost nodes."""
+    full_volumes: tuple[FullVolume, ...] = ()
 
     @property
     def chain(self) -> Chain | None:

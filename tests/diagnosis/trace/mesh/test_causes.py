@@ -14,6 +14,7 @@ from fakes.cases_envoy import CASES as OF_ENVOY
 from fakes.evidence import FAR, NEAR, REFUSED, healthy
 from fakes.failover import AKS, EKS, answered_by
 from fakes.restarted_pods import create_restarted
+from meshkit.base.model.federation_state import FullVolume
 from meshkit.base.model.nodes import LostNode
 from meshkit.diagnosis.trace.common.consul_values import ChainTarget, Rule
 from meshkit.diagnosis.trace.common.evidence import Pod
@@ -27,8 +28,16 @@ PUBLIC_ALONE = {"public_listener:10.42.1.5:20000": ("10.42.1.5", 20000)}
 LOST = (LostNode("aks-2", "b", pods=("consul-server-1",)),)
 KILLED = replace(UNSEEN_SOCKETS, manifest=create_restarted())
 DELAYED = Measurement("ok", total_s=1.5)
+FULL = (FullVolume("consul-server-0", "data"),)
 
 CASES = (
+    Case("consul_volume_full", "control plane", lambda e: seen.with_destination(e, full_volumes=FULL), "degraded"),
+    Case(
+        "consul_volume_full",
+        "control plane",
+        lambda e: seen.with_destination(e, full_volumes=FULL, consul=None),
+        "degraded",
+    ),
     Case("recent_oom_kill", "service", lambda e: seen.with_destination(e, other_pods=(KILLED,)), "degraded"),
     Case(
         "consul_dns_slow", "lookup", lambda e: seen.with_measurements(replace(e, by_name=True), DNS=DELAYED), "degraded"

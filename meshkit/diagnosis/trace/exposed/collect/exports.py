@@ -8,14 +8,16 @@ from dataclasses import dataclass
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.diagnosis.trace.exposed.evidence import ExposedPath, Obstacle
 from meshkit.diagnosis.trace.exposed.names import ExposedName
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import reader
-from meshkit.services.exports.pod.documents import State
+from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State
 from meshkit.services.expose import members, proxy_config
+
+EXPORT_PROBLEM = "export_problem"
 
 
 @dataclass(frozen=True)
@@ -78,6 +80,21 @@ def find_paths(context: Context, origin: Place, wanted: ExportName, workload: st
     _explain_absence(context, reading, wanted, [datacenter])
     hint = f"name a cluster that serves it: meshkit trace {origin} {paths[0].home}/{parts[0].dns_name}"
     raise UsageError(f"{datacenter} doesn't export {parts[0].dns_name}", hint)
+
+
+def create_hint(context: str, problem: Problem) -> str:
+    """Return the fix for a problem that the controller in a context reports."""
+    namespace, _, name = problem.export.partition("/")
+    command = kubectl(context, namespace)
+    if namespace == SHARED_NAMESPACE:
+        return f"first fix the other problems, then read the log: {command} logs deployment/{CONTROLLER}"
+    if problem.reason == NO_ROOM:
+        return "let teams export fewer ports or pods; list the exports: meshkit expose list"
+    if problem.reason == TOO_MANY_RANGES:
+        return "list the exports: meshkit expose list"
+    if problem.reason == IMPORT_FAILED:
+        return f"remove this obstacle, and wait for the import: {command} get serviceimports"
+    return f"correct the export or its Service: {command} describe serviceexport {name}"
 
 
 def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:

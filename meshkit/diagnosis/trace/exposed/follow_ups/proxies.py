@@ -16,7 +16,10 @@ from meshkit.diagnosis.trace.exposed.evidence import CONNECTED
 from meshkit.diagnosis.trace.exposed.follow_ups.subject import Subject
 from meshkit.diagnosis.trace.follow_ups import network, pods
 from meshkit.diagnosis.trace.plain.policies import Flow, Party
+from meshkit.mesh.checks import volumes
+from meshkit.mesh.checks.check import fill_placeholders
 from meshkit.mesh.consul.names import GATEWAY_CONTAINER_PORT, HTTPS_PORT, SERVER_SELECTOR, SERVERS
+from meshkit.mesh.federation import server_volumes
 from meshkit.services.expose.pod.names import MESH_PORT, REFUSAL, UNREACHABLE
 from meshkit.services.expose.proxy_names import POD_LABELS
 
@@ -69,6 +72,10 @@ def explain_consul(subject: Subject) -> Conclusion | None:
     """Return why the proxies can't reach the Consul servers."""
     kube = subject.kube
     namespace = subject.context.get_cluster(subject.side.place.datacenter).namespace
+    for volume in server_volumes.find_full(kube, namespace):
+        if volume.is_certain:
+            problem = volumes.describe(subject.side.place.datacenter, volume)
+            return Conclusion(problem.text, fill_placeholders(problem.fix, kube.context, namespace))
     servers = list_pods(kube, namespace, SERVER_SELECTOR)
     unready = pods.explain_workload(kube, Ref("StatefulSet", SERVERS, namespace), SERVER_SELECTOR)
     return unready or network.explain_policies(kube, subject.proxies, servers, HTTPS_PORT)

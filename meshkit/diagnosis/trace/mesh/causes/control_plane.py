@@ -6,12 +6,16 @@ Existing connections may still work.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, UnreachableCluster
-from meshkit.diagnosis.trace.engine.cause import Causes
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, CONSUL, LEADER, Evidence
+from meshkit.mesh.checks import volumes
 
+VOLUME_FULL = "consul_volume_full"
+SERVERS_DOWN = frozenset({"no_leader", "servers_unreachable"})
 CAUSES = Causes[Evidence]("control plane")
 
 
@@ -25,6 +29,26 @@ def _observe_unreachable_clusters(evidence: Evidence) -> Iterator[UnreachableClu
     for side in evidence.sides:
         if not side.reachable:
             yield UnreachableCluster(side.datacenter, evidence.find_error(API_SERVER, side.datacenter))
+
+
+def _stops_servers(_: Evidence, own: Finding, other: Finding) -> bool:
+    is_effect = other.code in {*SERVERS_DOWN, "xds_disconnected"} and other.datacenter == own.datacenter
+    return is_effect and own.severity != "note"
+
+
+@CAUSES.add(
+    VOLUME_FULL,
+    "the volume of a Consul server is full",
+    symptom="existing connections work, but changes fail, and the server loses its leadership",
+    evidence="the server has logged that no space is left on the device",
+    fix=volumes.FIX,
+    severity="warning",
+    leads_to=_stops_servers,
+)
+def _detect_full_volume(evidence: Evidence) -> Problems:
+    for side in evidence.sides:
+        for volume in side.full_volumes:
+            yield replace(volumes.describe(side.datacenter, volume), severity=None if volume.is_certain else "note")
 
 
 @CAUSES.add(

@@ -33,6 +33,7 @@ from meshkit.diagnosis.trace.mesh.evidence import (
     TaggedRequest,
 )
 from meshkit.mesh.consul.envoy_proxy import Proxy
+from meshkit.mesh.federation import server_volumes
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import configuration
 
@@ -64,6 +65,7 @@ REPLICA = "other instance"
 TOKENS = "ACL tokens"
 SERVER_CA = "server CA"
 GOSSIP_KEY = "gossip key"
+VOLUMES = "volumes of the Consul servers"
 DNS_CONFIG = "DNS configuration"
 SOCKETS = "listening sockets of the destination pod"
 HALF_OPEN = {end: f"half-open connections of the {end} gateway" for end in (SOURCE, DESTINATION)}
@@ -178,6 +180,7 @@ class Trace:
             calls[end, TOKENS] = partial(clusters.find_unknown_tokens, context, dc)
             calls[end, SERVER_CA] = partial(clusters.get_ca_fingerprint, context, dc)
             calls[end, GOSSIP_KEY] = partial(clusters.get_gossip_digest, context, dc)
+            calls[end, VOLUMES] = partial(server_volumes.find_full, context.kube[dc.name], dc.namespace)
             calls[end, DNS_CONFIG] = partial(configuration.has_zone, context.kube[dc.name])
         groups = {READ_END_S: calls, READ_END_S + GRACE_S: views}
         outcomes, _ = call_all({end_s: partial(self._call_until, end_s, group) for end_s, group in groups.items()})
@@ -202,6 +205,7 @@ class Trace:
             unknown_tokens=results.get((end, TOKENS), ()),
             ca=results.get((end, SERVER_CA), ""),
             gossip=results.get((end, GOSSIP_KEY), ""),
+            full_volumes=results.get((end, VOLUMES), ()),
             dns_forwards=results.get((end, DNS_CONFIG)),
         )
 

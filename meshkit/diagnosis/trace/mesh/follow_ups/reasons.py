@@ -9,9 +9,10 @@ from collections.abc import Collection, Iterable
 
 from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS
+from meshkit.diagnosis.trace.mesh.causes import control_plane
 from meshkit.diagnosis.trace.mesh.follow_ups.subject import Subject
 
-SERVERS_DOWN = frozenset({"no_leader", "servers_unreachable"})
+SERVERS_DOWN = control_plane.SERVERS_DOWN | {control_plane.VOLUME_FULL}
 SERVERS_APART = SERVERS_DOWN | {"server_ca_differs"}
 NO_INSTANCE = frozenset({"destination_not_registered", "health_critical"})
 LINK_DOWN = frozenset(

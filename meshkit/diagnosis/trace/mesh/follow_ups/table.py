@@ -8,6 +8,7 @@ from functools import partial
 from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.follow_ups.conclusion import Origins, Step, follow_up, identify
+from meshkit.diagnosis.trace.mesh.causes.control_plane import VOLUME_FULL
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups import (
@@ -26,7 +27,11 @@ from meshkit.mesh.federation.context import Context
 Steps = Sequence[Callable[[Subject], Conclusion | None]]
 
 SERVICE: Steps = (workloads.explain_pod, workloads.quote_service)
-SERVERS: Steps = (workloads.explain_servers, partial(workloads.quote_servers, "raft|leader"))
+SERVERS: Steps = (
+    partial(reasons.find_in_datacenter, {VOLUME_FULL}),
+    workloads.explain_servers,
+    partial(workloads.quote_servers, "raft|leader"),
+)
 REPLICATION: Steps = (servers.explain_replication, partial(servers.quote_error, "(?i)replicat"))
 DIFFERENCE: Steps = (servers.compare_again, *REPLICATION)
 WAN: Steps = (reasons.find_separation, servers.explain_policies)
