@@ -62,7 +62,7 @@ def wait_for_failures(mesh, name, port, timeout_s=20):
 def test_requests_that_clients_abandon_are_failures(mesh, protocol):
     with serve(None) as target:
         port = mesh.expose(f"silent-{protocol}", protocol, eks=target)
-        outcomes, statuses = wait_for_failures(mesh, f"silent-{protocol}", port, timeout_s=0.2)
+        outcomes, statuses = wait_for_failures(mesh, f"silent-{protocol}", port, timeout_s=0.5)
     assert statuses == {"000"}
     assert outcomes["unanswered"] == outcomes["requests"]
 

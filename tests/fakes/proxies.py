@@ -22,6 +22,7 @@ class FakeProxies:
         self.pages = {
             "/pods": {},
             "/request": {"status": 200, "error": "", "seconds": 0.07},
+            "/requests": {"complete_s": 60, "requests": []},
             "/traffic": {"clock_s": 0, "uptime_s": 0, "exports": {}, "flows": [], "served": []},
         }
         for name, cluster in world.clusters.items():

@@ -28,6 +28,7 @@ PROGRAM = Program(
         "meshkit/services/expose/planning/*.py",
         "meshkit/services/expose/pod/endpoints.py",
         "meshkit/services/expose/pod/names.py",
+        "meshkit/services/expose/pod/record_sampling.py",
         "meshkit/services/expose/pod/status.py",
         "meshkit/services/expose/pod/view.py",
         "meshkit/base/model/*exposure.py",

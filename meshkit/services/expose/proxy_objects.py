@@ -68,7 +68,13 @@ OWN_KINDS = (
 PROGRAM = Program(
     name="program",
     module="meshkit.services.expose.pod.main",
-    files=(RUNTIME, "meshkit/services/expose/pod/*.py", "meshkit/base/protocols/headers.py", *GREETING_FILES),
+    files=(
+        RUNTIME,
+        "meshkit/services/expose/pod/*.py",
+        "meshkit/base/model/thresholds.py",
+        "meshkit/base/protocols/headers.py",
+        *GREETING_FILES,
+    ),
     is_updated_in_place=True,
 )
 OLD_ENTRY = """\

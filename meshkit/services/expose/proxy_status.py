@@ -31,6 +31,10 @@ class SilentEnvoyError(UnreachableError):
     """A proxy's agent responds, but its Envoy doesn't."""
 
 
+class MissingPageError(UnreachableError):
+    """A proxy's agent lacks a page, usually because an earlier release has installed it."""
+
+
 def list_pods(context: Context, place: Place, *, ending: bool = False) -> list[str]:
     """Return the ready pods of a namespace's proxies. ``ending`` adds those that still finish open requests."""
     pods = context.kube[place.datacenter].list("Pod", place.namespace, selector=proxy_names.SELECTOR)
@@ -53,7 +57,8 @@ def read_page(context: Context, place: Place, pod: str, path: str) -> Json:
         raise SilentEnvoyError(
             f"pod {pod} returned HTTP status {status}, because Envoy doesn't respond", scope=str(place)
         )
-    raise UnreachableError(f"pod {pod} returned HTTP status {status}", scope=str(place))
+    kind = MissingPageError if status == HTTPStatus.NOT_FOUND else UnreachableError
+    raise kind(f"pod {pod} returned HTTP status {status}", scope=str(place))
 
 
 def read_status(context: Context, place: Place, pod: str) -> ProxyStatus:

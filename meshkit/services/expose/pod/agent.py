@@ -1,4 +1,4 @@
-"""Run each of the agent's tasks in its own thread. The tasks share nothing but one ``SharedState``."""
+"""Run each of the agent's tasks in its own thread. The tasks share only the state and the record."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from meshkit.services.expose.pod.hosts import HostChecker
 from meshkit.services.expose.pod.issuer_keys import KeyReader
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY, RULES
 from meshkit.services.expose.pod.peers import PeerReport
+from meshkit.services.expose.pod.recorder import Recorder
 from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.withdrawal import Withdrawer
 
@@ -61,6 +62,7 @@ class Agent:
 
     def __init__(self) -> None:
         self.state = SharedState()
+        self.recorder = Recorder(self.state)
         self.tasks: list[Task] = []
 
     def start(self) -> None:
@@ -71,7 +73,7 @@ class Agent:
             "rules": self._watch_rules,
             "credentials": self._watch_credentials,
             "endpoints": self._watch_endpoints,
-            "log": partial(self._follow_log, endings.LogReader()),
+            "log": partial(self._follow_log, endings.LogReader(self.recorder)),
         }
         polls: dict[str, Work] = {
             "consul": ConsulReader(state),
@@ -81,7 +83,7 @@ class Agent:
             "gateways": partial(silent_pods.resolve_gateways, state),
             "hosts": HostChecker(state),
             "jwt": KeyReader(state),
-            "counters": CounterReader(state),
+            "counters": CounterReader(state, self.recorder),
             "services": readers.ServiceReader(state),
             "objects": readers.ObjectChecker(),
             "names": self_tests.NameTester(state),

@@ -8,6 +8,7 @@ from collections import Counter
 from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import envoy, handshakes, outcomes, refusals, self_tests
 from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.pod.recorder import Recorder
 from meshkit.services.expose.pod.state import SharedState, Snapshot
 from meshkit.services.expose.pod.status_report import describe_import
 from meshkit.services.expose.pod.view import Import
@@ -18,10 +19,11 @@ PATTERN = f"{refusals.PATTERN}|{outcomes.PATTERN}|{self_tests.PATTERN}|{handshak
 class CounterReader:
     """Compares each reading with the earlier ones, and records the results."""
 
-    def __init__(self, state: SharedState) -> None:
+    def __init__(self, state: SharedState, recorder: Recorder) -> None:
+        self._recorder = recorder
         self._state = state
         self._refusals = refusals.Refusals()
-        self._outcomes = outcomes.OutcomeTracker()
+        self._outcomes = outcomes.OutcomeTracker(time.monotonic())
         self._handshakes = handshakes.HandshakeTracker()
 
     def __call__(self) -> None:
@@ -31,24 +33,42 @@ class CounterReader:
         except RequestError:  # the status page reports an Envoy that doesn't respond
             return
         snapshot = self._state.get()
-        ports = [(each, _list_used_clusters(snapshot, each)) for each in snapshot.applied.view.imports]
-        self._outcomes.add(ports, found, Counter(snapshot.endings.refused))
+        ports = [(each, _list_used_datacenters(snapshot, each)) for each in snapshot.applied.view.imports]
+        results = self._recorder.take_results()
+        self._outcomes.add(ports, results, found, time.monotonic())
         self._state.record(
             limits_reached_at=self._refusals.add(found),
-            outcomes=self._outcomes.find_failures(),
+            outcomes=self._outcomes.summarize(),
+            failures=self._outcomes.find_failures(),
+            abandoned=_count_abandoned(snapshot, results),
             failed_connections=self_tests.count_failed_connections(snapshot.view, found),
         )
         unreliable = self._handshakes.add(snapshot.applied.view, snapshot.peers, found, time.monotonic())
         self._state.update_view(unreliable_peers=unreliable)
 
 
-def _list_used_clusters(snapshot: Snapshot, port: Import) -> list[str]:
-    """Return the clusters whose responses reach a port's callers. Leave out those with a known problem."""
-    key = port["key"]
+def _count_abandoned(snapshot: Snapshot, results: outcomes.Results) -> Counter[tuple[str, str]]:
+    """Return the new totals. A request whose datacenter is unknown counts for the first chosen one."""
+    totals = Counter({name: count for name, count in snapshot.abandoned.items() if name[0] in snapshot.view.keys})
+    for key, counts in results.items():
+        routing = snapshot.applied.routings.get(key)
+        chosen = next(iter(routing.weights), "") if routing else ""
+        for result, count in counts.items():
+            if result.outcome != "abandoned" or result.status:
+                continue
+            if result.side == "serving":
+                totals[key, ""] += count
+            elif datacenter := result.datacenter or chosen:
+                totals[key, datacenter] += count
+    return totals
+
+
+def _list_used_datacenters(snapshot: Snapshot, port: Import) -> list[str]:
+    """Return the datacenters whose responses reach a port's callers. Leave out those with a known problem."""
     if snapshot.applied.get_routing(port).spares:
-        return [f"overflow.{key}"]
+        return list(port["peers"])
     return [
-        f"to.{key}.{name}"
+        name
         for name, each in describe_import(snapshot, port).items()
         if each["weight"] and each["state"] == READY and not each["failure"]
     ]

@@ -97,6 +97,15 @@ def create_page(view: View, status: ProxyStatus, stats: Json, endings: Endings) 
     }
 
 
+def add_abandoned(page: Json, view: View, totals: Mapping[tuple[str, str], int]) -> None:
+    """Add the abandoned HTTP requests to a page. Envoy's own counters can't tell them from the ends of streams."""
+    for name, ports in (("flows", view.imports), ("served", view.exports)):
+        keys = {(each["name"], each["port"]): each["key"] for each in ports if each["protocol"] != "tcp"}
+        for flow in page[name]:
+            key = keys.get((flow["service"], flow["port"]), "")
+            flow["abandoned"] = totals.get((key, flow["to"] if name == "flows" else ""), 0)
+
+
 def format_metrics(datacenter: str, page: Json) -> str:
     """Return a page as Prometheus text."""
     flows = {

@@ -1,4 +1,4 @@
-"""Count the TCP connections that failed or were cut, from Envoy's log.
+"""Count the TCP connections that failed or were cut, from Envoy's log, and pass its other lines to the record.
 
 Envoy passes a reset, or the loss of a gateway, on as a normal end, and has no counter for that. Only the debug messages
 of its component ``connection`` show it. The tests in integration/datapath verify them with the proxies' version.
@@ -12,6 +12,9 @@ from collections import OrderedDict
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Literal, NamedTuple, Protocol
+
+from meshkit.services.expose.pod.record_lines import COMMON_FIELDS, TCP_FIELDS, parse_seconds
 
 LOG = "log"
 """The named pipe in the working directory to which Envoy writes."""
@@ -23,10 +26,13 @@ LOG_OPTIONS = (
     *("--log-path", LOG),
     *("--file-flush-interval-msec", "200"),
 )
-FIELDS = "%CONNECTION_ID% %UPSTREAM_CONNECTION_ID% %RESPONSE_FLAGS%"
+FIELDS = f"%CONNECTION_ID% %UPSTREAM_CONNECTION_ID% %RESPONSE_FLAGS% {TCP_FIELDS}"
 CALLING_FORMAT = f"ended %UPSTREAM_CLUSTER% {FIELDS}\n"
 SERVING_FORMAT = f"ended {{}} {FIELDS}\n"
 """The formats of the line that ends a TCP connection. The second word names its counters."""
+
+LISTENER_FORMAT = f"closed %BYTES_RECEIVED% %FILTER_CHAIN_NAME% %CONNECTION_ID% {COMMON_FIELDS}\n"
+"""The format of the line that ends each connection of a caller."""
 
 EVENTS = {
     "remote close": "E",
@@ -69,10 +75,38 @@ class Endings:
     aborted: Mapping[str, int] = field(default_factory=dict)
 
 
+CounterName = Literal["", "refused", "cut", "aborted"]
+
+
+class Ending(NamedTuple):
+    """The end of one TCP connection, with its name and counter in ``Endings``, and the values of ``COMMON_FIELDS``."""
+
+    name: str
+    counter: CounterName
+    flags: str
+    is_ended_by_caller: bool
+    connect_s: float
+    fields: str
+
+
+class Receiver(Protocol):
+    """The record, as the log's reader uses it."""
+
+    def add_request(self, text: str) -> None:
+        """Record a line about an HTTP request."""
+
+    def add_connection(self, ending: Ending) -> None:
+        """Record a TCP connection."""
+
+    def add_unused(self, key: str, fields: str, *, was_reset: bool) -> None:
+        """Record a connection on which the caller has sent nothing."""
+
+
 class LogReader:
     """Counts the endings in Envoy's log."""
 
-    def __init__(self) -> None:
+    def __init__(self, receiver: Receiver) -> None:
+        self._receiver = receiver
         self._endings = Endings()
         self._events = OrderedDict[str, str]()
 
@@ -102,10 +136,13 @@ class LogReader:
         elif found := DISCARD.match(line):
             self._record(found[1], "D")
         elif line.startswith("ended "):
-            _, name, downstream, upstream, flags = line.split()
-            count = self._count_import if name.startswith("to.") else self._count_export
-            count(name, self._events.pop(downstream, ""), self._events.pop(upstream, ""), has_failed=flags != "-")
-        elif not line.startswith("debug ") and NOISE not in line:
+            self._add_ending(line)
+        elif line.startswith("{"):
+            self._receiver.add_request(line)
+        elif line.startswith("closed 0 "):
+            _, _, chain, socket, fields = line.split(maxsplit=4)
+            self._receiver.add_unused(chain.rpartition(".")[0], fields, was_reset=self._events.get(socket) == "R")
+        elif not line.startswith(("debug ", "closed ")) and NOISE not in line:
             sys.stderr.write(f"envoy: {line}")
 
     def _record(self, socket: str, event: str) -> None:
@@ -113,20 +150,37 @@ class LogReader:
         if len(self._events) > MAX_SOCKETS:
             self._events.popitem(last=False)
 
-    def _count_import(self, name: str, client: str, mesh: str, *, has_failed: bool) -> None:
-        if has_failed:
-            self._endings = replace(self._endings, refused=_increase(self._endings.refused, name))
-        elif _is_hidden_reset(client, mesh):
-            self._endings = replace(self._endings, aborted=_increase(self._endings.aborted, name))
-        elif mesh.endswith(("RN", "LN", "RF")) or _is_end_lost(mesh) or "D" in mesh:
-            self._endings = replace(self._endings, cut=_increase(self._endings.cut, name))
+    def _add_ending(self, line: str) -> None:
+        _, name, downstream_id, upstream_id, flags, *more = line.split(maxsplit=6)
+        downstream = self._events.pop(downstream_id, "")
+        upstream = self._events.pop(upstream_id, "")
+        if name.startswith("to."):
+            counter = _classify_import(downstream, upstream, has_failed=flags != "-")
+            is_ended_by_caller = counter == "aborted" or upstream.startswith("N") or not upstream
+        else:
+            counter = _classify_export(downstream, upstream, has_failed=flags != "-")
+            is_ended_by_caller = "N" not in downstream
+        if counter:
+            self._endings = replace(self._endings, **{counter: _increase(getattr(self._endings, counter), name)})
+        if more:  # the chains that a released agent has written lack these fields
+            connect_s = parse_seconds(more[0]) or 0.0
+            ending = Ending(name, counter, flags.strip("-"), is_ended_by_caller, connect_s, fields=more[1])
+            self._receiver.add_connection(ending)
 
-    def _count_export(self, name: str, mesh: str, server: str, *, has_failed: bool) -> None:
-        # The caller's proxy counts the failures that precede the end of the handshake.
-        if (has_failed and mesh.endswith("LN")) or _is_end_lost(mesh) or "D" in server:
-            self._endings = replace(self._endings, cut=_increase(self._endings.cut, name))
-        elif not has_failed and _is_hidden_reset(server, mesh):
-            self._endings = replace(self._endings, aborted=_increase(self._endings.aborted, name))
+
+def _classify_import(client: str, mesh: str, *, has_failed: bool) -> CounterName:
+    if has_failed:
+        return "refused"
+    if _is_hidden_reset(client, mesh):
+        return "aborted"
+    return "cut" if mesh.endswith(("RN", "LN", "RF")) or _is_end_lost(mesh) or "D" in mesh else ""
+
+
+def _classify_export(mesh: str, server: str, *, has_failed: bool) -> CounterName:
+    # The caller's proxy counts the failures that precede the end of the handshake.
+    if (has_failed and mesh.endswith("LN")) or _is_end_lost(mesh) or "D" in server:
+        return "cut"
+    return "aborted" if not has_failed and _is_hidden_reset(server, mesh) else ""
 
 
 def _increase(counts: Mapping[str, int], name: str) -> Mapping[str, int]:

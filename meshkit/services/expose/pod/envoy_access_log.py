@@ -5,6 +5,7 @@ An open connection keeps its filters. So HTTP filters always have a log, which r
 
 from __future__ import annotations
 
+from meshkit.services.expose.pod import envoy_record
 from meshkit.services.expose.pod.envoy_parts import TYPES, create_extension
 from meshkit.services.expose.pod.names import ERROR_HEADER
 from meshkit.services.expose.pod.view import Export, Import, Json, View
@@ -43,6 +44,7 @@ HAS_HTTP_FAILED = (
 def create_runtime(view: View) -> Json:
     """Return the runtime values for the user's choice, as percentages."""
     layer = {IS_ON: 100 if is_enabled(view) else 0, LOGS_ALL: 100 if view.config.get("access_log") == "all" else 0}
+    layer |= envoy_record.create_runtime(view)
     return {"@type": f"{TYPES}service.runtime.v3.Runtime", "name": "runtime", "layer": layer}
 
 

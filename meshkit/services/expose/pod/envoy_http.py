@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_access_log
+from meshkit.services.expose.pod import envoy_access_log, envoy_record
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_parts import (
     ALPN_STATE,
@@ -174,21 +174,27 @@ def create_entrance(view: View, port: Import) -> Json:
         http_protocol_options=HTTP1 | old_clients | {"ignore_http_11_upgrade": IGNORED_UPGRADES},
         common_http_protocol_options=MAX_HEADERS | {"idle_timeout": "0s"},
         local_reply_config={"mappers": [too_large, _create_reply_mapper("source", ALWAYS)]},
-        **envoy_access_log.create_for_entrance(port),
+        **_add_record(view, envoy_access_log.create_for_entrance(port), envoy_record.create_for_entrance(port)),
     )
 
 
 def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
     """Return the filter for other proxies' requests. Uploads arrive with ``UPLOAD_ALPN``."""
     deny_all = create_extension("rbac", "filters.http.rbac.v3.RBAC", rules={})
+    filters = [deny_all, JWT_FILTER, HTTP_RECEIVER, GRPC_STATS]
+    copies = [{"append": create_header(HASH_HEADER, f"%REQ({CLIENT_HEADER})%")}]
+    if envoy_record.is_enabled(view):
+        filters.insert(0, envoy_record.ID_RECEIVER)
+        copies.append(envoy_record.COPY_ID)
+    logs = envoy_access_log.create_for_routes(envoy_access_log.SERVING)
     return _create_manager(
         view,
         "destination",
-        [deny_all, JWT_FILTER, HTTP_RECEIVER, GRPC_STATS],
-        [{"append": create_header(HASH_HEADER, f"%REQ({CLIENT_HEADER})%")}, REMOVE_OWN],
+        filters,
+        [*copies, REMOVE_OWN],
         http2_protocol_options=create_http2(view.limits["window_bytes"]) | PINGS,
         **(LINGER if is_for_uploads else {}),
-        **envoy_access_log.create_for_routes(envoy_access_log.SERVING),
+        **_add_record(view, logs, envoy_record.create_for_exit()),
     )
 
 
@@ -206,6 +212,10 @@ def create_alive_responder() -> Json:
     route = {"match": {"prefix": ""}, "direct_response": {"status": HTTPStatus.OK}}
     table = {"virtual_hosts": [{"name": "alive", "domains": ["*"], "routes": [route]}]}
     return create_extension("http", MANAGER, stat_prefix="alive", route_config=table, http_filters=[ROUTER])
+
+
+def _add_record(view: View, settings: Json, log: Json) -> Json:
+    return {"access_log": [*settings["access_log"], log]} if envoy_record.is_enabled(view) else settings
 
 
 def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: Sequence[Json], **more: Any) -> Json:

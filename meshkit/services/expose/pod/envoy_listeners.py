@@ -8,7 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from meshkit.services.expose.pod import endings, envoy_access_log, envoy_affinity, envoy_http, envoy_serving
+from meshkit.services.expose.pod import (
+    endings,
+    envoy_access_log,
+    envoy_affinity,
+    envoy_http,
+    envoy_record,
+    envoy_serving,
+)
 from meshkit.services.expose.pod.chains import CLOSED, create_chain
 from meshkit.services.expose.pod.envoy_cluster_parts import USUAL_ATTEMPTS
 from meshkit.services.expose.pod.envoy_clusters import get_calling_attempts, has_wire
@@ -68,7 +75,8 @@ def create_listeners(view: View, routings: Routings) -> Iterator[Json]:
         routing = routings[each["key"]]
         yield from _create_wires(view, each, routing)
         choice = _create_entrance(view, each, routing)
-        yield _create_listener(f"import.{each['listen']}", choice, create_address(ANY, each["listen"]))
+        logs = [envoy_record.create_text_log(endings.LISTENER_FORMAT)]
+        yield _create_listener(f"import.{each['listen']}", choice, create_address(ANY, each["listen"]), access_log=logs)
 
 
 def create_alive_listener() -> Json:

@@ -9,7 +9,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_access_log
+from meshkit.services.expose.pod import envoy_access_log, envoy_record
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HASH_POLICY, USE_HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_applications import get_serving_attempts
 from meshkit.services.expose.pod.envoy_cluster_parts import USUAL_ATTEMPTS, Attempts
@@ -131,7 +131,8 @@ def _create_export_routes(view: View, export: Export) -> list[Json]:
         ]
     else:
         routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
-    return [each | {"typed_per_filter_config": guards} | envoy_access_log.mark(view, export) for each in routes]
+    common = {"name": key, "typed_per_filter_config": guards} | envoy_access_log.mark(view, export)
+    return [each | common for each in routes]
 
 
 def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Json]:
@@ -146,7 +147,10 @@ def _create_import_routes(view: View, port: Import, routing: Routing) -> list[Js
             else _forward("peer", peers, attempts=attempts)
         )
         return [{"match": _match_connect(key), **action}]
-    client = {"request_headers_to_add": [CLIENT]} if has_affinity(port) else {}
+    headers = [CLIENT] if has_affinity(port) else []
+    if envoy_record.is_enabled(view) and not routing.old:  # a proxy of commit 011abee6 would pass the ID on
+        headers.append(envoy_record.create_id(view, port))
+    client = {"request_headers_to_add": headers}
     forward = _forward(f"to.{key}", routing.weights, routing.old, attempts) | client
     routes = [{"match": _match(key), **forward}, {"match": _match_connect(key), **forward}]
     if not routing.spares:

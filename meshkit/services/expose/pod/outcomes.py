@@ -1,129 +1,146 @@
-"""Follow how the recent requests of callers have ended, from Envoy's counters."""
+"""Follow how the recent requests of callers have ended, from the results in the record."""
 
 from __future__ import annotations
 
-import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from itertools import takewhile
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from meshkit.services.expose.pod.counters import GRPC_ERRORS
+from meshkit.services.expose.pod.record_entries import Outcome, Side, Stage
 from meshkit.services.expose.pod.status import Outcomes
 from meshkit.services.expose.pod.view import Import
 
-PATTERN = (
-    r"^cluster\.(to|overflow)\..*\."
-    r"(upstream_rq_(total|completed|5xx|tx_reset|cancelled)|upstream_cx_destroy_with_active_rq|grpc\.\w+)$"
-)
-
-UNIMPLEMENTED = 12
-"""This gRPC status is no failure here, because servers without a health service return it to a trace."""
+PATTERN = r"^cluster\.to\..*\.upstream_rq_total$"
 
 MIN_REQUESTS = 10
-MIN_PERIOD_S = 10.0
+MIN_PERIOD_S = 22.0
 MAX_PERIOD_S = 60.0
 """Recent requests are those of the shortest period between these limits that has MIN_REQUESTS."""
 
 
-class Period(NamedTuple):
-    """The counts between two readings. ``ended`` is the monotonic time of the second reading."""
+class Result(NamedTuple):
+    """One way in which requests have ended. It has no text of a caller. ``datacenter`` may be unknown."""
 
+    side: Side
+    datacenter: str
+    outcome: Outcome
+    stage: Stage
+    status: int
+    reason: str
+
+    @property
+    def is_failure(self) -> bool:
+        """Return whether the caller got no usable response."""
+        return self.outcome in ("failed", "abandoned")
+
+
+Results = Mapping[str, Counter[Result]]
+"""The number of requests with each result, by port."""
+
+
+class Failures(NamedTuple):
+    """A port's failed and abandoned requests of the last minute, without those that callers have caused."""
+
+    number: int
+    latest_at: float
+    """The monotonic time of the latest one."""
+    most_common: Result
+
+
+class Period(NamedTuple):
+    """The results between two readings, and the TCP connections that have opened, because they may stay open."""
+
+    began: float
     ended: float
-    started: int
-    answered: int
-    failed: int
-    abandoned: int
+    results: Counter[Result]
+    opened: int
 
 
 class PortHistory:
-    """The last minute of an imported port. It starts again when other clusters of Envoy get the requests."""
+    """The last minute of an imported port. Its outcomes start again when other datacenters get the requests."""
 
     def __init__(self) -> None:
-        self._clusters: Sequence[str] = ()
-        self._periods: tuple[Period, ...] = ()
+        self._datacenters: Collection[str] = ()
+        self._changed_at = 0.0
+        self._periods: Sequence[Period] = ()
 
-    def add(self, port: Import, clusters: Sequence[str], increases: Counter[str], refused: Counter[str]) -> None:
-        """Add the increases of Envoy's counters, and the refused TCP connections by cluster."""
-        now = time.monotonic()
-        if clusters != self._clusters:
-            self._clusters = clusters
-            self._periods = ()
-            return
+    def add(self, period: Period, datacenters: Collection[str]) -> None:
+        """Add a period, with the datacenters that get requests and have no known problem."""
+        if datacenters != self._datacenters:
+            self._datacenters = datacenters
+            self._changed_at = period.ended
+        self._periods = (period, *(each for each in self._periods if period.ended - each.ended < MAX_PERIOD_S))
 
-        def count(*names: str) -> int:
-            return sum(increases[f"cluster.{cluster}.{name}"] for cluster in clusters for name in names)
-
-        started = count("upstream_rq_total")
-        if port["protocol"] == "tcp":
-            failed = sum(refused[cluster] for cluster in clusters)
-            period = Period(now, started=started, answered=started + failed, failed=failed, abandoned=0)
-        else:
-            grpc_errors = (f"grpc.{code}" for code in GRPC_ERRORS if code != UNIMPLEMENTED)
-            cancelled = count("upstream_rq_cancelled")
-            period = Period(
-                now,
-                started=started + cancelled,
-                answered=count("upstream_rq_completed"),
-                failed=max(count("upstream_rq_5xx"), count(*grpc_errors)),
-                # Envoy resets an HTTP/2 stream, but closes an HTTP/1.1 connection.
-                abandoned=count("upstream_rq_tx_reset", "upstream_cx_destroy_with_active_rq") + cancelled,
-            )
-        self._periods = (period, *(each for each in self._periods if now - each.ended < MAX_PERIOD_S))
-
-    def may_have_failures(self) -> bool:
-        """Return whether any request has failed or was abandoned. This is much quicker than ``summarize``."""
-        return any(each.failed or each.abandoned for each in self._periods)
+    def has_problems(self) -> bool:
+        """Return whether any request has failed or was slow. This is much quicker than ``summarize``."""
+        return any(result.outcome != "ok" for each in self._periods for result in each.results)
 
     def summarize(self) -> Outcomes:
         """Return the recent outcomes."""
-        recent: list[Period] = []
-        periods = self._periods
-        for period in periods:
-            has_enough = sum(each.answered + each.abandoned for each in recent) >= MIN_REQUESTS
-            if has_enough and periods[0].ended - period.ended >= MIN_PERIOD_S:
+        used = {"", *self._datacenters} if self._datacenters else set()
+        recent = Counter[Result]()
+        opened = 0
+        period_s = 0.0
+        for period in self._periods:
+            has_enough = max(recent.total(), opened) >= MIN_REQUESTS and period_s >= MIN_PERIOD_S
+            if has_enough or period.ended <= self._changed_at:
                 break
-            recent.append(period)
-        answered = sum(each.answered for each in recent)
-        failed = sum(each.failed for each in recent)
-        unanswered = _count_unanswered(recent)
-        return Outcomes(requests=max(answered, failed) + unanswered, failed=failed + unanswered, unanswered=unanswered)
+            recent.update({each: count for each, count in period.results.items() if each.datacenter in used})
+            opened += period.opened
+            period_s += period.ended - period.began
+        failures = Counter({each: count for each, count in recent.items() if each.is_failure})
+        return Outcomes(
+            requests=max(recent.total(), opened),
+            failed=failures.total(),
+            unanswered=sum(count for each, count in failures.items() if each.outcome == "abandoned"),
+            by_callers=sum(count for each, count in failures.items() if each.stage == "caller"),
+            slow=sum(count for each, count in recent.items() if each.outcome == "slow"),
+            period_s=round(period_s, 1),
+            reason=failures.most_common(1)[0][0].reason if failures else "",
+        )
 
-
-def _count_unanswered(periods: Sequence[Period]) -> int:
-    """Return the requests that clients have abandoned since the last success. The newest period comes first.
-
-    Clients also abandon streams and long polls, so these count only if nothing has succeeded for MIN_PERIOD_S.
-    """
-    silent = list(takewhile(lambda each: each.answered <= each.failed, periods))
-    if len(silent) < len(periods) and periods[0].ended - periods[len(silent)].ended < MIN_PERIOD_S:
-        return 0
-    waiting = sum(each.started - each.answered for each in silent)
-    return max(0, min(waiting, sum(each.abandoned for each in silent)))
+    def find_failures(self) -> Failures | None:
+        """Return the failures in all datacenters, also in those with a known problem."""
+        found = Counter[Result]()
+        latest_at = 0.0
+        for period in reversed(self._periods):
+            for result, count in period.results.items():
+                if result.is_failure and result.stage != "caller":
+                    found[result] += count
+                    latest_at = period.ended
+        return Failures(found.total(), latest_at, found.most_common(1)[0][0]) if found else None
 
 
 class OutcomeTracker:
     """The histories of all imported ports."""
 
-    def __init__(self) -> None:
+    def __init__(self, now: float) -> None:
         self._histories: Mapping[str, PortHistory] = {}
         self._counters = Counter[str]()
-        self._refused = Counter[str]()
+        self._read_at = now
 
     def add(
-        self, ports: Sequence[tuple[Import, Sequence[str]]], counters: Mapping[str, int], refused: Counter[str]
+        self, ports: Sequence[tuple[Import, Sequence[str]]], results: Results, counters: Mapping[str, int], now: float
     ) -> None:
-        """Add a reading. Each port comes with the clusters whose responses reach its callers."""
+        """Add a reading. Each port comes with the datacenters whose responses reach its callers."""
         increases = Counter(counters) - self._counters
-        refusals = refused - self._refused
         self._counters = Counter(counters)
-        self._refused = refused
-        histories = {port["key"]: self._histories.get(port["key"]) or PortHistory() for port, _ in ports}
-        for port, clusters in ports:
-            histories[port["key"]].add(port, clusters, increases, refusals)
-        self._histories = histories
+        self._histories = {port["key"]: self._histories.get(port["key"]) or PortHistory() for port, _ in ports}
+        for port, datacenters in ports:
+            key = port["key"]
+            own = Counter(
+                {each: count for each, count in results.get(key, Counter()).items() if each.side == "calling"}
+            )
+            opened = sum(increases[f"cluster.to.{key}.{name}.upstream_rq_total"] for name in datacenters)
+            period = Period(self._read_at, now, own, opened if port["protocol"] == "tcp" else 0)
+            self._histories[key].add(period, datacenters)
+        self._read_at = now
 
-    def find_failures(self) -> dict[str, Outcomes]:
-        """Return the outcomes of the ports with recent failures."""
-        found = {key: history.summarize() for key, history in self._histories.items() if history.may_have_failures()}
-        return {key: outcomes for key, outcomes in found.items() if outcomes["failed"]}
+    def summarize(self) -> dict[str, Outcomes]:
+        """Return the outcomes of the ports with recent failed or slow requests."""
+        found = {key: history.summarize() for key, history in self._histories.items() if history.has_problems()}
+        return {key: outcomes for key, outcomes in found.items() if outcomes["failed"] or outcomes["slow"]}
+
+    def find_failures(self) -> dict[str, Failures]:
+        """Return the ports with failures in the last minute."""
+        return {key: found for key, history in self._histories.items() if (found := history.find_failures())}

@@ -11,7 +11,15 @@ from meshkit.base.pod import prometheus
 from meshkit.base.pod.errors import RequestError
 from meshkit.base.pod.server import Handler, Page, Server, create_json_page, create_text_page
 from meshkit.base.pod.tasks import count_failures
-from meshkit.services.expose.pod import counters, direct_tests, health, hop_results, hop_tests, withdrawal
+from meshkit.services.expose.pod import (
+    counters,
+    direct_tests,
+    health,
+    hop_results,
+    hop_tests,
+    record_entries,
+    withdrawal,
+)
 from meshkit.services.expose.pod.agent import Agent
 from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNREACHABLE
 from meshkit.services.expose.pod.state import Snapshot
@@ -41,6 +49,7 @@ class PageServer(Server):
         local: dict[str, Handler] = {
             "/status": self._get_status,
             "/traffic": self._get_traffic,
+            record_entries.PAGE: agent.recorder.create_page,
             "/request": self._send_request,
             hop_results.PAGE: self._test_hops,
             direct_tests.PAGE: direct_tests.DirectTester(agent.state),
@@ -108,7 +117,9 @@ class PageServer(Server):
 
 
 def _count_traffic(snapshot: Snapshot, status: ProxyStatus) -> Json:
-    return counters.create_page(snapshot.applied.view, status, counters.read_stats(), snapshot.endings)
+    page = counters.create_page(snapshot.applied.view, status, counters.read_stats(), snapshot.endings)
+    counters.add_abandoned(page, snapshot.applied.view, snapshot.abandoned)
+    return page
 
 
 def _call(handler: Handler, query: Query) -> Page:

@@ -1,7 +1,7 @@
 """Hold everything that the agent's threads share.
 
-``SharedState`` is the only object that several threads use. A task does its blocking work on a ``Snapshot``, and then
-hands over new values, which it never changes afterwards. A new value replaces the last one, so nothing queues up.
+Only ``SharedState`` and the ``Recorder`` are used by several threads. A task does its blocking work on a ``Snapshot``,
+and then hands over new values, which it never changes afterwards. A new value replaces the last, so nothing queues up.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from typing import Any, TypedDict, Unpack
 
 from meshkit.services.expose.pod.consul_values import ConsulValues
 from meshkit.services.expose.pod.endings import Endings
+from meshkit.services.expose.pod.outcomes import Failures
 from meshkit.services.expose.pod.peers import PeerReport
+from meshkit.services.expose.pod.record_sampling import Sampling
 from meshkit.services.expose.pod.routing import Routing, Routings
 from meshkit.services.expose.pod.status import Outcomes
 from meshkit.services.expose.pod.view import Address, Avoidance, Import, View
@@ -55,7 +57,11 @@ class Snapshot:
     endings: Endings = field(default_factory=Endings)
     limits_reached_at: Mapping[str, float] = field(default_factory=dict)
     outcomes: Mapping[str, Outcomes] = field(default_factory=dict)
-    """The imports with recent failures."""
+    """The imports with recent failed or slow requests."""
+    failures: Mapping[str, Failures] = field(default_factory=dict)
+    """The failures of the last minute by import, also while no datacenter is ready."""
+    abandoned: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """The requests that got no response, by port and serving datacenter. That of a served port is empty."""
     failed_connections: Mapping[str, int] = field(default_factory=dict)
     """The number of Envoy's failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
@@ -96,6 +102,7 @@ class ViewChanges(TypedDict, total=False):
     gateway_pods: Sequence[Address]
     silent_pods: frozenset[Address]
     ended_pods: frozenset[Address]
+    sampling: Sampling
 
 
 class Observations(TypedDict, total=False):
@@ -105,6 +112,8 @@ class Observations(TypedDict, total=False):
     endings: Endings
     limits_reached_at: Mapping[str, float]
     outcomes: Mapping[str, Outcomes]
+    failures: Mapping[str, Failures]
+    abandoned: Mapping[tuple[str, str], int]
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]
     connected_at: Mapping[str, float]

@@ -30,6 +30,12 @@ class Outcomes(TypedDict):
     requests: int
     failed: int
     unanswered: int
+    by_callers: NotRequired[int]
+    """The part of ``failed`` that callers have caused, such as malformed requests and early cancellations."""
+    slow: NotRequired[int]
+    period_s: NotRequired[float]
+    reason: NotRequired[str]
+    """The most common reason of the failures. It contains no text of a caller."""
 
 
 class AvoidedPod(TypedDict):
@@ -66,7 +72,7 @@ class ProxyStatus(TypedDict):
     name_failures: NotRequired[dict[str, str]]
     """Why the names that callers use don't work, by called port."""
     outcomes: NotRequired[dict[str, Outcomes]]
-    """The called ports with recent failures."""
+    """The called ports with recent failed or slow requests."""
     avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]
     """The pods that hang or fail while their siblings work, by served port."""
     withdrawn: NotRequired[str]
@@ -79,5 +85,5 @@ REQUIRED_KEYS = ProxyStatus.__required_keys__
 
 
 def is_failing(outcomes: Outcomes) -> bool:
-    """Return whether so many requests fail that the port counts as broken."""
-    return outcomes["failed"] >= max(MIN_FAILURES, FAILING_SHARE * outcomes["requests"])
+    """Return whether so many requests fail that the port counts as broken. Callers' own faults don't count."""
+    return outcomes["failed"] - outcomes.get("by_callers", 0) >= max(MIN_FAILURES, FAILING_SHARE * outcomes["requests"])

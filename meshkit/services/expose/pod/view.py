@@ -23,6 +23,7 @@ from meshkit.services.expose.pod.names import (
     READY,
     SERVICE_LABEL,
 )
+from meshkit.services.expose.pod.record_sampling import Sampling
 from meshkit.services.expose.pod.status import Outcomes
 
 Json = dict[str, Any]
@@ -155,6 +156,7 @@ class View:
     """The gateways and proxies whose nodes seem to be lost, and those that have ended normally."""
     detours: Mapping[str, Detour] = field(default_factory=dict)
     can_hash_strings: bool = False
+    sampling: Sampling = field(default_factory=Sampling)
 
     @cached_property
     def imports(self) -> Sequence[Import]:
@@ -164,6 +166,22 @@ class View:
             cast("Import", defaults | {"hostname": each["name"], "exposure": each["name"]} | each)
             for each in self.config.get("imports", ())
         ]
+
+    @cached_property
+    def imports_by_key(self) -> Mapping[str, Import]:
+        """Return the called ports by their keys."""
+        return {each["key"]: each for each in self.imports}
+
+    @cached_property
+    def proxy_addresses(self) -> frozenset[str]:
+        """Return the addresses from which the namespace's proxies connect, also while they are unready."""
+        endpoints = (endpoint for each in self._list_slices(PROXY) for endpoint in each.get("endpoints") or ())
+        return frozenset({"127.0.0.1", *(each["addresses"][0] for each in endpoints)})
+
+    @property
+    def records_paths(self) -> bool:
+        """Return whether the record of requests may contain their paths."""
+        return bool(self.config.get("record_paths", True))
 
     @cached_property
     def exports(self) -> Sequence[Export]:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import Final, TypeAlias
 
 from meshkit.base.errors import MeshkitError
+from meshkit.services.expose.pod import record_entries
 
-Outcome = Literal["ok", "failed", "abandoned", "slow"]
+Outcome: TypeAlias = record_entries.Outcome
 OK: Final = "ok"
 FAILED: Final = "failed"
 ABANDONED: Final = "abandoned"
 SLOW: Final = "slow"
 
-Stage = Literal["", "caller", "calling proxy", "between", "serving proxy", "application"]
+Stage: TypeAlias = record_entries.Stage
 CALLER: Final = "caller"
 CALLING_PROXY: Final = "calling proxy"
 BETWEEN: Final = "between"
@@ -69,3 +70,5 @@ class Record:
 
     requests: tuple[RecordedRequest, ...] = ()
     unavailable: Mapping[str, MeshkitError] = field(default_factory=dict)
+    unused_connections: tuple[RecordedRequest, ...] = ()
+    """The connections that callers have ended without a request. Port checks and idle pools do that too."""

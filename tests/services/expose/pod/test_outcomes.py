@@ -7,38 +7,36 @@ import pytest
 from meshkit.services.expose.pod import outcomes
 from meshkit.services.expose.pod.status import is_failing
 
-CLUSTER = "to.web.80.eks"
-OK = {"upstream_rq_total": 1, "upstream_rq_completed": 1}
-ERROR = OK | {"upstream_rq_5xx": 1}
-ABANDONED = {"upstream_rq_total": 1, "upstream_rq_tx_reset": 1}
-END_OF_STREAM = {"upstream_rq_tx_reset": 1}
+OK = outcomes.Result("calling", "eks", "ok", "", 200, "")
+ERROR = OK._replace(outcome="failed", stage="application", status=500, reason="status 500")
+ABANDONED = OK._replace(outcome="abandoned", status=0)
+KEY = "web.80"
 
 
 class Port:
     """A tracker that gets a reading every 2 s."""
 
-    def __init__(self, monkeypatch, protocol="http"):
-        self.now, self.clusters = 0.0, [CLUSTER]
-        self._port = {"key": "web.80", "protocol": protocol}
-        self._counters, self.refused, self._tracker = Counter(), Counter(), outcomes.OutcomeTracker()
-        monkeypatch.setattr(outcomes.time, "monotonic", lambda: self.now)
+    def __init__(self, protocol="http"):
+        self.now = 0.0
+        self.datacenters = ["eks"]
+        self.counters = {}
+        self.tracker = outcomes.OutcomeTracker(self.now)
+        self._port = {"key": KEY, "protocol": protocol}
         self.add()
 
     def add(self, *requests, readings=1):
         for _ in range(readings):
             self.now += 2
-            for each in requests:
-                self._counters.update({f"cluster.{CLUSTER}.{name}": count for name, count in each.items()})
-            self._tracker.add([(self._port, self.clusters)], self._counters, self.refused.copy())
+            self.tracker.add([(self._port, self.datacenters)], {KEY: Counter(requests)}, self.counters, self.now)
 
     @property
     def is_failing(self):
-        return any(map(is_failing, self._tracker.find_failures().values()))
+        return any(map(is_failing, self.tracker.summarize().values()))
 
 
 @pytest.fixture
-def port(monkeypatch):
-    return Port(monkeypatch)
+def port():
+    return Port()
 
 
 def test_three_failures_are_needed_also_with_rare_requests(port):
@@ -54,8 +52,8 @@ def test_a_fifth_of_many_requests_is_needed(port, errors, expected):
     assert port.is_failing == expected
 
 
-@pytest.mark.parametrize(("requests", "readings"), [([OK, OK], 5), ([], 30)])
-def test_failures_end_after_10_s_with_requests_and_after_a_minute_without(port, requests, readings):
+@pytest.mark.parametrize(("requests", "readings"), [([OK, OK], 11), ([], 30)])
+def test_failures_end_after_22_s_with_requests_and_after_a_minute_without(port, requests, readings):
     port.add(*[ERROR] * 100, readings=30)
     port.add(*requests, readings=readings - 1)
     assert port.is_failing
@@ -63,35 +61,34 @@ def test_failures_end_after_10_s_with_requests_and_after_a_minute_without(port, 
     assert not port.is_failing
 
 
-def test_abandoned_requests_count_only_if_none_succeeds(port):
-    port.add(ABANDONED, ABANDONED, OK, readings=10)
-    assert not port.is_failing
-    port.add(ABANDONED, readings=4)
-    assert not port.is_failing
-    port.add(ABANDONED)
+def test_abandoned_requests_count_while_others_succeed(port):
+    port.add(ABANDONED, OK, OK, readings=10)
     assert port.is_failing
+    assert port.tracker.summarize()[KEY]["unanswered"] == 10
 
 
-def test_ends_of_old_streams_are_no_failures(port):
-    port.add(*[END_OF_STREAM] * 20)
+@pytest.mark.parametrize(
+    ("result", "field"), [(OK._replace(outcome="slow"), "slow"), (ABANDONED._replace(stage="caller"), "by_callers")]
+)
+def test_slow_requests_and_faults_of_callers_list_a_port_without_breaking_it(port, result, field):
+    port.add(*[result] * 5)
+    assert port.tracker.summarize()[KEY][field] == 5
     assert not port.is_failing
+    assert not port.tracker.find_failures()
 
 
-@pytest.mark.parametrize(("status", "expected"), [(14, True), (outcomes.UNIMPLEMENTED, False), (5, False)])
-def test_grpc_statuses_of_server_errors_count(port, status, expected):
-    port.add(*[OK | {f"grpc.{status}": 1}] * 5)
-    assert port.is_failing == expected
-
-
-def test_failover_discards_failures(port):
+@pytest.mark.parametrize("datacenters", [["gke"], []])
+def test_failover_discards_outcomes_but_not_the_summary_for_outages(port, datacenters):
     port.add(*[ERROR] * 5)
-    port.clusters = ["to.web.80.gke"]
-    port.add(ERROR)
+    port.datacenters = datacenters
+    port.add(ERROR, readings=5)
     assert not port.is_failing
+    assert port.tracker.find_failures() == {KEY: (10, port.now, ERROR)}
 
 
-def test_refused_tcp_connections_count(monkeypatch):
-    port = Port(monkeypatch, "tcp")
-    port.refused[CLUSTER] += 3
-    port.add({"upstream_rq_total": 1})
-    assert port.is_failing
+@pytest.mark.parametrize(("opened", "expected"), [(1, True), (100, False)])
+def test_failed_tcp_connections_are_compared_with_those_that_stay_open(opened, expected):
+    port = Port("tcp")
+    port.counters = {f"cluster.to.{KEY}.eks.upstream_rq_total": opened}
+    port.add(*[ERROR] * 3)
+    assert port.is_failing == expected
