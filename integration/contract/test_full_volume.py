@@ -1,7 +1,7 @@
 """Fill the volume of a real Consul server, and read its log and its free space as the checks do."""
 
 import subprocess
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -10,6 +10,7 @@ from datapath.access.servers import Consul, wait_for
 from linux_only import require_root
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.model.federation_state import FullVolume
+from meshkit.base.pod.errors import StatusError
 from meshkit.mesh.federation import server_volumes
 
 pytestmark = pytest.mark.lab  # for its Consul
@@ -66,7 +67,7 @@ def test_full_volume_is_reported_until_it_has_room(server):
     filler = server.folder / "data" / "filler"
     with pytest.raises(OSError, match="No space"):
         filler.write_bytes(bytes(16 << 20))
-    with suppress(OSError):
+    with pytest.raises(StatusError):
         write()
     wait_for(find, "the error in the log")
     assert find() == find(age_s=120, may_exec=True) == (FullVolume("server", "data"),)

@@ -187,10 +187,10 @@ def _row(dc: DatacenterState) -> tuple[str, ...]:
         "primary" if dc.primary else "secondary",
         dc.context,
         dc.version or NOTHING,
-        f"{ready}/{len(dc.servers)}",
+        NOTHING if dc.error else f"{ready}/{len(dc.servers)}",
         _leader(dc) or NOTHING,
         host_port(dc.gateway.address, dc.gateway.port) if dc.gateway.address else NOTHING,
-        f"{dc.gateway.ready}/{dc.gateway.desired}",
+        NOTHING if dc.error else f"{dc.gateway.ready}/{dc.gateway.desired}",
         f"{ends.not_after:%Y-%m-%d}" if ends else NOTHING,
         dc.consul_version or NOTHING,
     )

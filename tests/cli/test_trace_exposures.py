@@ -388,7 +388,7 @@ def test_egress_policy_of_workload_is_reported(shop):
     shop.aks.put({"kind": "Deployment", "metadata": metadata, "spec": {"replicas": 0}})
     assert shop.trace("aks/web/front eks/shop/api") == ("healthy", None)
     shop.aks.put({"kind": "NetworkPolicy", "metadata": metadata, "spec": {"policyTypes": ["Egress"]}})
-    assert shop.trace("aks/web/front eks/shop/api") == ("degraded", "caller_egress_denied")
+    assert shop.trace("aks/web/front eks/shop/api", code=1) == ("broken", "caller_egress_denied")
 
 
 def test_proxies_are_not_checked_as_sidecars(shop, world, monkeypatch):

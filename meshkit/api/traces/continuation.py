@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, replace
 
 from meshkit.api.traces import federated
+from meshkit.api.traces.imported import UNKNOWN_NAME
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Place
 from meshkit.base.process import hints
 from meshkit.clusters.backends.base.kube import Kube
-from meshkit.diagnosis.trace.engine.cause import fill_placeholders
+from meshkit.diagnosis.trace.engine.cause import Finding, fill_placeholders
 from meshkit.diagnosis.trace.engine.result import Diagnosis, PathService
 from meshkit.diagnosis.trace.exposed import continuation
 from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
@@ -43,11 +45,27 @@ class Continuation:
         if self.options.via == "objects":
             return self._stop(near, service, "--via objects sends no requests")
         try:
-            choice = lookup.FederationChoice(lookup.find_common([service.context], ""))
-            with self.caller.connect(*choice.find(self.caller, partial=True)) as context:
+            with self._connect(lookup.find_common([service.context], "")) as context:
                 return self._trace_exposure(context, near, service)
+        except exports.UnusableExportError as error:
+            if not _can_be_missing(near):
+                return self._stop(near, service, error.message)
+            return _blame(near, exports.EXPORT_PROBLEM, "the ServiceExport doesn't work as written", error)
         except MeshkitError as error:
             return self._stop(near, service, error.message)
+
+    def follow_lost(self, near: Diagnosis, candidates: Sequence[PathService]) -> Diagnosis:
+        """Continue if the federation exposes an unknown name, although its namespace has lost Service and proxies."""
+        with suppress(MeshkitError):  # most unknown names have nothing to do with a federation
+            if name := lookup.find_common([self.source.cluster], ""):
+                with self._connect(name) as context:
+                    for service in candidates:
+                        if find_imported(context.federation, service):
+                            return self._trace_exposure(context, near, service)
+        return near
+
+    def _connect(self, name: str) -> AbstractContextManager[Context]:
+        return self.caller.connect(*lookup.FederationChoice(name).find_for_reading(self.caller, partial=True))
 
     def _find_paths(self, context: Context, service: PathService) -> list[ExposedPath]:
         datacenter = next((dc.name for dc in context.clusters if dc.context == service.context), "")
@@ -57,11 +75,13 @@ class Continuation:
             wanted = exports.ExportName(datacenter, service.namespace, name=service.name, member=service.member)
         else:
             return find_imported(context.federation, service)
-        paths = exports.find_paths(context, Place(datacenter, self.source.namespace), wanted)
-        return [each for each in paths if each.port.port == service.port]
+        return exports.find_paths(context, Place(datacenter, self.source.namespace), wanted)
 
     def _trace_exposure(self, context: Context, near: Diagnosis, service: PathService) -> Diagnosis:
-        paths = self._find_paths(context, service)
+        ports = self._find_paths(context, service)
+        paths = [each for each in ports if each.port.port == service.port]
+        if not paths and _can_be_missing(near) and (ports or near.first_broken == "dns"):
+            return _explain_missing(context, near, service, ports)
         if not paths:
             name = f"{_get_name(service)}:{service.port}"
             raise MeshkitError(f"federation {context.federation.name} doesn't expose {name} to {service.context}")
@@ -75,7 +95,10 @@ class Continuation:
         if len(traced) < len(paths):
             why = f"a trace follows up to {MAX_MEMBERS} paths, to clusters in your kubeconfig"
             far = replace(far, unavailable=(*far.unavailable, (f"{len(paths) - len(traced)} more paths", why)))
-        return continuation.join(near, far, _create_handover(context, service, traced))
+        handover = _create_handover(context, service, traced)
+        if near.services == (service,) and service.context == self.source.cluster:
+            handover = replace(handover, admission=_create_admission(traced[0], self.source.namespace))
+        return continuation.join(near, far, handover)
 
     def _stop(self, near: Diagnosis, service: PathService, reason: str) -> Diagnosis:
         ports = imports.read_imports(self.clusters[service.context], service)
@@ -85,6 +108,53 @@ class Continuation:
         fix = hints.complete(f"repeat the trace with {need}: {command}")
         handover = Handover(service, servers=servers or "another cluster or namespace", fix=fix)
         return continuation.stop_at_import(near, handover, reason)
+
+
+def _can_be_missing(near: Diagnosis) -> bool:
+    """Return whether a trace has failed in a way that a missing name or port explains."""
+    if near.first_broken == "dns":
+        return near.cause is not None and near.cause.code == UNKNOWN_NAME
+    return near.verdict in ("broken", "unknown") and near.first_broken != "source pod"
+
+
+def _explain_missing(
+    context: Context, near: Diagnosis, service: PathService, ports: Sequence[ExposedPath]
+) -> Diagnosis:
+    """Return the diagnosis for a name or a port that no cluster shares, or raise UnusableExportError."""
+    name = f"{service.namespace}/{service.name}"
+    if ports:
+        exports.explain_port(context, ports, service.port)
+        numbers = ", ".join(map(str, sorted({each.port.port for each in ports})))
+        text = f"port {service.port} of {ports[0].exposure.full_name} is not exposed"
+        error = MeshkitError(text, f"use one of these ports: {numbers}", scope=service.context)
+        return _blame(near, "service_port_unknown", "the imported Service lacks the port", error)
+    hint = "correct the name, or export the Service. List all shared Services: meshkit expose list"
+    if similar := exports.find_similar(context, service.namespace, service.name):
+        hint = f"use the name {similar.dns_name}"
+    error = MeshkitError(f"{service.context} imports no Service {name}", hint, scope=service.context)
+    return _blame(near, UNKNOWN_NAME, "the name doesn't exist", error)
+
+
+def _blame(near: Diagnosis, code: str, fact: str, error: MeshkitError) -> Diagnosis:
+    cause = Finding(
+        code=code,
+        hop="dns" if near.first_broken == "dns" else "service",
+        datacenter=error.scope,
+        fact=fact,
+        text=error.message,
+        fix=hints.complete(error.hint),
+        severity="error",
+    )
+    return continuation.replace_cause(near, cause)
+
+
+def _create_admission(path: ExposedPath, namespace: str) -> str:
+    exposure = path.exposure
+    if exposure.is_shared or exposure.release or namespace in (path.caller.namespace, *exposure.allowed):
+        return ""
+    services = " ".join(f"{place}/{exposure.service}" for place in exposure.servers)
+    command = f"meshkit expose create {services} --as {exposure.hostname} --allow-namespace {namespace}"
+    return hints.complete(f"admit namespace {namespace}: {command}")
 
 
 def _get_name(service: PathService) -> str:

@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from meshkit.api.traces import outages
 from meshkit.api.traces.paths import ExposurePath, SidecarPath
+from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.diagnosis.trace.arguments.readings import Arguments
@@ -56,6 +57,7 @@ def trace_sidecars(context: Context, ends: ServicePath, options: TraceOptions, *
     evidence = gather.Trace(context, ends, options.path, by_name, headers=options.headers)()
     found = mesh_follow_ups.conclude(context, evidence)
     pair = ends.source.datacenter, ends.destination.datacenter
+    _require_permissions(found)
     found = outages.add_for_mesh(context, found, [pair], ends.destination.service)
     return replace(found, took_s=context.clock.monotonic() - began)
 
@@ -65,8 +67,15 @@ def trace_exposure(context: Context, paths: Sequence[ExposedPath], options: Trac
     began = context.clock.monotonic()
     found = exposed_follow_ups.conclude(context, trace_ports(context, paths, Request(options.path, options.headers)))
     pairs = {(each.caller.datacenter, each.server.datacenter) for each in paths}
+    _require_permissions(found)
     found = outages.add_for_mesh(context, found, pairs, paths[0].exposure.name)
     return replace(found, took_s=context.clock.monotonic() - began)
+
+
+def _require_permissions(found: Diagnosis) -> None:
+    """Raise ForbiddenError if a missing permission has left a trace without a verdict."""
+    if found.verdict == "unknown":
+        denials.require_none(found.unavailable, exit_code=1)
 
 
 def _check_datacenter(federation: Federation, end: ServiceRef) -> None:

@@ -11,6 +11,8 @@ from meshkit.diagnosis.trace.exposed.names import parse_host
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 from meshkit.diagnosis.trace.plain.collect.backends import CLUSTER_NAME
 
+UNKNOWN_NAME = "dns_name_unknown"
+
 
 def find_by_name(clusters: Mapping[str, Kube], source: ObjectName, target: Target | ObjectName) -> PathService | None:
     """Return the Service in a name that meshkit's DNS server for exports answers, if the cluster has one."""
@@ -26,6 +28,11 @@ def find_on_path(
     """Return the first imported Service that a trace has passed, or that it has failed to resolve."""
     candidates = near.services or _guess_deleted(source, target, near)
     return next((each for each in candidates if imports.is_import(clusters[each.context], each)), None)
+
+
+def list_unknown(source: ObjectName, target: Target | ObjectName, near: Diagnosis) -> list[PathService]:
+    """Return the Services that a name may mean, if DNS has answered that it doesn't exist."""
+    return list(_guess_deleted(source, target, near)) if near.cause and near.cause.code == UNKNOWN_NAME else []
 
 
 def _guess_deleted(source: ObjectName, target: Target | ObjectName, near: Diagnosis) -> Iterator[PathService]:

@@ -60,10 +60,12 @@ def _trace_plain(caller: Caller, path: PlainPath, options: TraceOptions) -> Diag
     address = (end.host, end.port) if isinstance(end, Target) else ("", 0)
     near = outages.add_for_address(session, near, start.cluster, address)
     exported = imported.find_by_name(session.kube, start, end)
-    if not (service := exported or imported.find_on_path(session.kube, start, end, near)):
+    service = exported or imported.find_on_path(session.kube, start, end, near)
+    unknown = imported.list_unknown(start, end, near) if options.via != "objects" else []
+    if not service and not unknown:
         return near
 
     from meshkit.api.traces.continuation import Continuation
 
     rest = Continuation(caller, session.kube, source=start, destination=end, options=options, is_export=bool(exported))
-    return rest.follow(near, service)
+    return rest.follow(near, service) if service else rest.follow_lost(near, unknown)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from functools import partial
 
+from meshkit.base import denials
 from meshkit.base.model.exposure import NONE
 from meshkit.base.model.problems import Problem, Problems, Severity
 from meshkit.base.model.shared_exposure import expose_controllers
@@ -54,7 +55,9 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
                 caused_by=() if is_local else CAUSED_BY.get(issue.code, ()),
             )
     for name, why in summary.unavailable.items():
-        hint = "check that the cluster responds, and that you may read the namespace"
+        hint = (
+            denials.HINT if denials.is_denial(why) else "repair the cluster or pod that doesn't respond, then try again"
+        )
         yield Problem(f"could not check {name}: {why}", fix=hint, is_unreadable=True, code="exposure_unavailable")
 
 

@@ -10,12 +10,13 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Generic, Literal, TypeVar
 
+from meshkit.base import denials
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.federation_state import WORST_FIRST, CheckResult, DatacenterState, FederationState, Verdict
 from meshkit.base.model.problems import BREAKING, Problem, Severity
 from meshkit.base.process import hints
 
-Needs = Literal["nothing", "cluster", "consul"]
+Needs = Literal["nothing", "cluster", "certificates", "consul"]
 S_contra = TypeVar("S_contra", bound=FederationState, contravariant=True)
 S = TypeVar("S", bound=FederationState)
 
@@ -50,7 +51,9 @@ class Check(Generic[S_contra]):
 
 def create_unreadable(datacenter: str, text: str) -> Problem:
     """Return the problem for optional data that could not be read. The check's own fix doesn't apply."""
-    return Problem(f"{datacenter}: {text}", datacenter, fix=UNREADABLE_HINT)
+    return Problem(
+        f"{datacenter}: {text}", datacenter, fix=denials.HINT if denials.is_denial(text) else UNREADABLE_HINT
+    )
 
 
 def run(state: S, checks: Sequence[Check[S]]) -> tuple[CheckResult, ...]:
@@ -130,6 +133,8 @@ def render_page(check: Check[Any]) -> str:
 
 
 def _is_readable(dc: DatacenterState, needs: Needs) -> bool:
+    if needs == "certificates":
+        return not dc.error and not dc.certificates_error
     if needs == "cluster":
         return not dc.error
     return needs == "nothing" or dc.consul is not None

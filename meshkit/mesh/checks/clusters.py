@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from meshkit.base import denials
 from meshkit.base.model.clocks import find_skew
 from meshkit.base.model.federation_state import FederationState
 from meshkit.base.model.problems import Problem, Problems
@@ -9,7 +10,11 @@ from meshkit.mesh.checks.check import UNREADABLE_HINT, Check, create_unreadable
 
 
 def _find_unreachable(state: FederationState) -> Problems:
-    return (Problem(dc.error, dc.name) for dc in state.datacenters if dc.error)
+    for dc in state.datacenters:
+        if denials.is_denial(dc.error):
+            yield Problem(dc.error, dc.name, fix=denials.HINT, code="permission_denied", is_unreadable=True)
+        elif dc.error:
+            yield Problem(dc.error, dc.name)
 
 
 def _find_skew(state: FederationState) -> Problems:
@@ -18,8 +23,11 @@ def _find_skew(state: FederationState) -> Problems:
 
 
 def _find_drift(state: FederationState) -> Problems:
+    if any(denials.is_denial(dc.drift_error) for dc in state.datacenters):
+        text = "the clusters were not compared with the desired state, which needs permissions such as reading Secrets"
+        yield Problem(text, fix="let an administrator compare them: meshkit federate --dry-run")
     for dc in state.datacenters:
-        if dc.drift_error:
+        if dc.drift_error and not denials.is_denial(dc.drift_error):
             yield create_unreadable(dc.name, dc.drift_error)
         for difference in dc.drift:
             yield Problem(f"{dc.name}: {difference}", dc.name)

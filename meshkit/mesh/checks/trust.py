@@ -19,10 +19,19 @@ def _find_different_ca(state: FederationState) -> Problems:
         yield Problem(", ".join(f"{name} trusts {fingerprint[:16]}" for name, fingerprint in found.items()))
 
 
+def _find_unreadable(state: FederationState) -> Problems:
+    fix = f"find out why the keeper doesn't report the certificates: {{kubectl}} describe deploy/{KEEPER}"
+    for dc in state.datacenters:
+        if dc.certificates_error:
+            text = f"{dc.name}: {dc.certificates_error}"
+            yield Problem(text, dc.name, fix=fix, code="certificate_missing", is_unreadable=True)
+
+
 def _find_missing(state: FederationState) -> Problems:
+    yield from _find_unreadable(state)
     for dc in state.datacenters:
         missing = {CA, SERVER_CERT} - {c.name for c in dc.certificates}
-        if not dc.error and missing:
+        if not dc.error and not dc.certificates_error and missing:
             yield Problem(f"{dc.name}: no valid certificate in Secret {', '.join(sorted(missing))}", dc.name)
 
 
@@ -52,6 +61,7 @@ def _find_stopped_renewal(state: FederationState) -> Problems:
 
 
 def _find_near_deadline(state: FederationState) -> Problems:
+    yield from _find_unreadable(state)
     if (deadline := state.deadline) and timedelta() < deadline.at - state.seen_at < NOTICE:
         text = f"{deadline.subject} expires on {deadline.at:%Y-%m-%d %H:%M} UTC"
         yield Problem(text, fix=f"replace it: {deadline.command}")
@@ -76,7 +86,7 @@ CHECKS = (
         fact="all datacenters trust the same CA",
         fix="restore the state directory from which the federation was created, then run: meshkit federate",
         detect=_find_different_ca,
-        needs="cluster",
+        needs="certificates",
         codes=frozenset({"server_ca_differs"}),
     ),
     Check(
@@ -85,7 +95,7 @@ CHECKS = (
         fact="all server certificates are valid and signed by the CA",
         fix="replace the certificates: meshkit federate",
         detect=_find_invalid,
-        needs="cluster",
+        needs="certificates",
     ),
     Check(
         code="certificate_expiring",
@@ -93,7 +103,7 @@ CHECKS = (
         fact="all certificates have at least a third of their lifetime left",
         fix="renew the CA with meshkit rotate ca, and server certificates with: meshkit federate",
         detect=_find_expiring,
-        needs="cluster",
+        needs="certificates",
         severity="warning",
     ),
     Check(

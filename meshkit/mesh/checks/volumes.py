@@ -6,11 +6,10 @@ from dataclasses import replace
 
 from meshkit.base.model.federation_state import FederationState, FullVolume
 from meshkit.base.model.problems import Problem, Problems
-from meshkit.mesh.checks.check import Check
+from meshkit.mesh.checks.check import Check, create_unreadable
 
 ENLARGE = "raise spec.resources.requests.storage in the server's claim"
 FIX = ENLARGE + ". List the claims: {kubectl} get pvc"
-ALLOW_LOGS = "check that you may read the servers' logs: {kubectl} logs -l component=server --prefix --tail 50"
 
 
 def describe(datacenter: str, volume: FullVolume) -> Problem:
@@ -25,8 +24,8 @@ def describe(datacenter: str, volume: FullVolume) -> Problem:
 def _find_full(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if dc.volumes_error:
-            text = f"{dc.name}: could not check the servers' volumes: {dc.volumes_error}"
-            yield Problem(text, dc.name, fix=ALLOW_LOGS, is_unreadable=True)
+            text = f"could not check the servers' volumes: {dc.volumes_error}"
+            yield replace(create_unreadable(dc.name, text), is_unreadable=True)
         for volume in dc.full_volumes:
             yield replace(describe(dc.name, volume), severity="error" if volume.is_certain else "warning")
 

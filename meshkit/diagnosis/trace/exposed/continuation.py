@@ -11,15 +11,20 @@ from dataclasses import dataclass, replace
 
 from meshkit.base.model.problems import Hop
 from meshkit.diagnosis.trace.engine.cause import Finding
+from meshkit.diagnosis.trace.engine.families import find_family
 from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, PathService
 from meshkit.diagnosis.trace.exposed.causes.access import CAUSES, CONTINUES
-from meshkit.diagnosis.trace.exposed.causes.route import NOT_EXPOSED
+from meshkit.diagnosis.trace.exposed.causes.route import EGRESS_DENIED, NOT_EXPOSED
+from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH
+from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH
 from meshkit.services.expose.pod.names import PROXY
 
 BEFORE: frozenset[Hop] = frozenset({"source pod", "dns", "egress policy", "network", "load balancer", "ingress policy"})
 """The hops of the first trace that the trace of the exposure doesn't pass."""
 REPLACED: frozenset[Hop] = frozenset({"network", "service", "destination pod"})
 """The hops of the first trace that the exposure's lookup and source sidecar stand for."""
+DELAYS = frozenset({"network_slow", "packet_loss", "envoy_slow"})
+"""The causes behind the proxies that the first trace takes for a slow application."""
 
 
 @dataclass(frozen=True)
@@ -29,6 +34,8 @@ class Handover:
     service: PathService
     servers: str
     fix: str
+    admission: str = ""
+    """The fix that admits the source's namespace, if it calls the Service directly and isn't admitted."""
 
     def __str__(self) -> str:
         return f"Service {self.service.namespace}/{self.service.name} is imported from {self.servers}"
@@ -38,7 +45,9 @@ class Handover:
         return finding.hop == "application" and bool(finding.subject)
 
     def redirect(self, finding: Finding) -> Finding:
-        """Return a finding whose fix leads to the real application."""
+        """Return a finding whose fix leads to the real application, or to the exposure."""
+        if finding.hop == "ingress policy" and finding.severity != "note" and self.admission:
+            return replace(finding, fix=self.admission)
         return replace(finding, text=f"{finding.text}; {self}", fix=self.fix) if self.is_misled(finding) else finding
 
 
@@ -47,14 +56,18 @@ def join(near: Diagnosis, far: Diagnosis, handover: Handover) -> Diagnosis:
     is_far = _is_explained_by_exposure(near, far)
     if is_far:
         has_answer = near.verdict == "healthy" and near.tested == "application"
-        verdict = "degraded" if has_answer and far.verdict == "broken" else far.verdict
+        verdict = (
+            "degraded" if has_answer and far.verdict == "broken" and not _has_failing_callers(far) else far.verdict
+        )
         own = [each for each in _list_findings(near) if each.hop in BEFORE and each.severity != "suspected"]
         if far.verdict == "degraded":  # then the first trace has reached the application too
             own += [handover.redirect(each) for each in _list_findings(near) if each.hop == "application"]
+        own = [each for each in own if not _is_repeated(each, far)]
         chosen = replace(far, verdict=verdict, other_findings=(*far.other_findings, *own))
         chosen = replace(chosen, tested="application") if has_answer else chosen
     else:
-        others = (*map(handover.redirect, near.other_findings), *_list_findings(far))
+        behind = (each for each in _list_findings(far) if not _is_repeated(each, near))
+        others = (*map(handover.redirect, near.other_findings), *behind)
         chosen = replace(near, cause=handover.redirect(near.cause) if near.cause else None, other_findings=others)
     return replace(
         chosen,
@@ -63,7 +76,8 @@ def join(near: Diagnosis, far: Diagnosis, handover: Handover) -> Diagnosis:
         observations=(*near.observations, str(handover), *far.observations),
         unavailable=(*near.unavailable, *far.unavailable),
         recent_changes=(*far.recent_changes, *near.recent_changes),
-        recent_outages=tuple(dict.fromkeys((*near.recent_outages, *far.recent_outages))),
+        recent_outages=far.recent_outages or near.recent_outages,
+        limit=chosen.limit or (far.limit if chosen.verdict == "healthy" else ""),
         took_s=near.took_s + far.took_s,
         tag=near.tag,
         via=near.via,
@@ -96,6 +110,38 @@ def stop_at_import(near: Diagnosis, handover: Handover, reason: str) -> Diagnosi
         found = replace(note, text=f"{near.cause.text}; {note.text}", severity=near.cause.severity)
         return replace(marked, cause=found, log_lines=(), tested="connection")
     return replace(marked, other_findings=(*marked.other_findings, note))
+
+
+def replace_cause(near: Diagnosis, cause: Finding) -> Diagnosis:
+    """Return a failed trace with the reason why its name or port isn't imported. Later hops can't add to that."""
+    first = HopResult(cause.hop, "broken", took_s=None, detail=cause.text)
+    hops = (replace(each, verdict="unknown") if each.verdict == "broken" else each for each in near.hops)
+    return replace(
+        near,
+        verdict="broken",
+        hops=tuple(PLAIN_PATH.mark_hops(hops, first)),
+        first_broken=cause.hop,
+        cause=cause,
+        other_findings=tuple(each for each in near.other_findings if each.hop == "source pod"),
+        candidates=(),
+    )
+
+
+def _has_failing_callers(far: Diagnosis) -> bool:
+    """Return whether real requests fail. A blocked egress is a prediction, which the workload's request refutes."""
+    return any(EXPOSED_PATH.breaks_callers(each) for each in _list_findings(far) if each.code != EGRESS_DENIED)
+
+
+def _is_repeated(finding: Finding, other: Diagnosis) -> bool:
+    """Return whether the other trace has found the same fault, or its cause."""
+    codes = {each.code for each in _list_findings(other)}
+    if finding.hop == "ingress policy":
+        return NOT_EXPOSED in codes
+    if finding.code == "response_slow" and codes & DELAYS:
+        return True
+    is_same_place = finding.hop == "application" or finding.code == EGRESS_DENIED
+    family = find_family(finding.code)
+    return is_same_place and bool(family) and family in map(find_family, codes)
 
 
 def _mark_proxies(result: HopResult, handover: Handover) -> HopResult:

@@ -23,12 +23,18 @@ def clean(line: str) -> str:
     return shorten(HIDDEN.sub("", " ".join(redact(line).split())), MAX_LENGTH)
 
 
-def quote_problem(
-    kube: Kube, pods: Sequence[Manifest], subject: str = "", *, skipped: Collection[str] = (), fix: str = ""
+def quote_problem(  # noqa: PLR0913 - the filters, and a fix for each result
+    kube: Kube,
+    pods: Sequence[Manifest],
+    subject: str = "",
+    *,
+    skipped: Collection[str] = (),
+    fix: str = "",
+    otherwise: str = "",
 ) -> Conclusion | None:
     """Return the latest recent error that matches the pattern ``subject``, except in ``skipped`` containers.
 
-    ``fix`` applies only if there is such an error.
+    ``fix`` applies only if there is such an error, and ``otherwise`` if the logs are empty.
     """
     found = []
     has_log = False
@@ -41,10 +47,13 @@ def quote_problem(
     if found:
         line, name = max(found)  # each line starts with its time
         return Conclusion(f"pod {name} logged: {clean(line.partition(' ')[2])}", fix)
-    names = " and pod ".join(map(get_name, pods[:MAX_PODS]))
-    if pods and not has_log:  # a log that the user may not read is empty too
-        return Conclusion(f"pod {names} has no readable log of the last {RECENT_MINUTES} minutes")
-    return Conclusion(f"pod {names} logged no related error in the last {RECENT_MINUTES} minutes") if pods else None
+    if not pods:
+        return None
+    *first, last = map(get_name, pods[:MAX_PODS])
+    names = f"pods {', '.join(first)} and {last}" if first else f"pod {last}"
+    if not has_log:
+        return Conclusion(f"{names} logged nothing in the last {RECENT_MINUTES} minutes", otherwise)
+    return Conclusion(f"{names} logged no related error in the last {RECENT_MINUTES} minutes")
 
 
 def read_last_line(kube: Kube, restart: Restart) -> str:

@@ -17,7 +17,7 @@ from meshkit.diagnosis.trace.common.path_restarts import describe_restarts
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
 from meshkit.diagnosis.trace.engine.result import Diagnosis, HopResult, Tested, Verdict
-from meshkit.diagnosis.trace.mesh import measurement_keys, request_progress, responder
+from meshkit.diagnosis.trace.mesh import coverage, measurement_keys, request_progress, responder
 from meshkit.diagnosis.trace.mesh.causes import history
 from meshkit.diagnosis.trace.mesh.components import envoys
 from meshkit.diagnosis.trace.mesh.evidence import Evidence
@@ -53,6 +53,9 @@ def _describe_limit(evidence: Evidence) -> str:
     can_respond = not chain or chain.protocol != "tcp"
     if evidence.request and evidence.request.status and can_respond and evidence.destination.sidecar is None:
         return "the destination's sidecar could not be read, so it may have responded in place of the service"
+    for hop in reversed(_list_hops(evidence)):
+        if gap := coverage.describe_gap(evidence, hop):
+            return f"the request works, but hop {hop} was only partly tested ({gap})"
     return ""
 
 
@@ -114,7 +117,7 @@ def _list_hops(evidence: Evidence) -> list[Hop]:
 
 def _get_hops(evidence: Evidence, verdict: Verdict, first: Hop | None, cause: Finding | None) -> Iterator[HopResult]:
     results = [_measure(evidence, hop) for hop in _list_hops(evidence)]
-    if not evidence.succeeded and first is None:
+    if not evidence.succeeded and first not in PATH:
         results = [replace(each, verdict="unknown", took_s=None) for each in results]
     marked = None
     if first:
@@ -130,6 +133,8 @@ def _measure(evidence: Evidence, hop: Hop) -> HopResult:
     if order(hop) > order("source sidecar") and request_progress.find_used_target(evidence):
         detail = "a failover target received the request" if hop == "service" else detail
         return HopResult(hop, "not reached", took_s=None, detail=detail)
+    if gap := coverage.describe_gap(evidence, hop):
+        return HopResult(hop, "unknown", _get_time(evidence, hop), f"{detail}; {gap}")
     return HopResult(hop, "passes", _get_time(evidence, hop), detail)
 
 

@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 
 from meshkit.base.kubernetes import Manifest, get_labels
+from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.diagnosis.trace.plain.arguments import format_range
 from meshkit.diagnosis.trace.plain.plugins import IGNORED_BY_CILIUM, Plugin, decide_with
 from meshkit.diagnosis.trace.plain.policies import (
@@ -41,13 +42,22 @@ def create_allowing(
     if plugin == "EKS" and service and decide_with(plugin, [policy], flows[0], direction).is_doubted:
         ports = _create_ports({(flows[0].protocol, service.port)})
         rules.append({"to": [_create_block(service.spec["clusterIP"])], "ports": ports})
-    metadata["name"] = f"allow-{direction}-{flows[0].port}-{hashlib.sha256(str(spec).encode()).hexdigest()[:6]}"
+    target = "meshkit" if _leads_to_proxies(flows, direction) else flows[0].port
+    metadata["name"] = f"allow-{direction}-{target}-{hashlib.sha256(str(spec).encode()).hexdigest()[:6]}"
     return policy
+
+
+def _leads_to_proxies(flows: Sequence[Flow], direction: Direction) -> bool:
+    """Return whether a rule is for calls to meshkit's proxies, whose ports change when a Service is re-created."""
+    pod = flows[0].server.pod
+    return direction == "egress" and pod is not None and PROXY_LABELS.items() <= get_labels(pod).items()
 
 
 def _create_rule(flows: Sequence[Flow], direction: Direction, plugin: Plugin) -> Manifest:
     own = flows[0].get_sides(direction)[0]
     peers = [flow.get_sides(direction)[1] for flow in flows]
+    if _leads_to_proxies(flows, direction):
+        return {"to": [_create_peer(peers[0], own.namespace)]}
     ports: set[tuple[str, int | str]] = {(flow.protocol, flow.port) for flow in flows}
     if flows[0].server.is_unidentified and (service := flows[0].service):
         ports.add((flows[0].protocol, service.service_port.get("targetPort", service.port)))

@@ -15,10 +15,12 @@ from meshkit.diagnosis.trace.plain.causes import tls
 from meshkit.diagnosis.trace.plain.causes.differences import list_differences
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.findings import PLAIN_PATH, find_causes
-from meshkit.diagnosis.trace.plain.hop_results import mark_hops
-from meshkit.diagnosis.trace.plain.measurements import summarize
+from meshkit.diagnosis.trace.plain.hop_results import describe_gap, mark_hops
+from meshkit.diagnosis.trace.plain.measurements import Variation, summarize
 
 CERTIFICATE_CODES = frozenset(cause.code for cause in tls.CERTIFICATES)
+BROKEN_SHARE = 0.9
+"""If the application fails this share of the requests, the few others don't make the path a working one."""
 
 
 def diagnose(e: PlainEvidence) -> Diagnosis:
@@ -66,12 +68,20 @@ def _get_verdict(e: PlainEvidence, cause: Finding | None) -> Verdict:
         return "broken"
     if not e.works:
         return "broken" if cause and not e.is_inconclusive else "unknown"
+    if cause and cause.hop == "application" and _fails_nearly_always(e):
+        return "broken"
     if e.failures or (cause and cause.severity != "error"):
         return "degraded"
     if cause and e.tested == "proxy" and PLAIN_PATH.is_after(cause.hop, "load balancer"):
         # Only objects show this cause. The cluster may not enforce policies, and the proxy may have other routes.
         return "degraded" if cause.hop == "ingress policy" or e.attempts[0].is_success else "broken"
     return "broken" if cause else "healthy"
+
+
+def _fails_nearly_always(e: PlainEvidence) -> bool:
+    """Leave out a watch, which keeps mostly its failures, and failures that the trace's own rate causes."""
+    is_biased = e.watch is not None or e.works_with(Variation.LOW_RATE)
+    return not is_biased and len(e.failures) >= BROKEN_SHARE * len(e.attempts)
 
 
 def _widen_verdict(e: PlainEvidence, verdict: Verdict) -> Verdict:
@@ -90,6 +100,8 @@ def _describe_limit(e: PlainEvidence) -> str:
         return f"the server in the pod's hosts file answers at {e.addresses[0]}, but DNS has {e.hidden_address}"
     if e.tested == "application" and all(each.status >= HTTPStatus.MULTIPLE_CHOICES for each in e.attempts):
         return f"the application answers, but only with {e.attempts[0]}"
+    if e.tested == "application" and (gap := describe_gap(e)):
+        return f"all requests to the destination work, but {gap}"
     return ""
 
 

@@ -6,13 +6,20 @@ import shlex
 from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, kubectl
+from meshkit.base.model.exposure import PROXY_LABELS
 from meshkit.base.model.problems import Hop, Problem
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.diagnosis.trace.engine.cause import Conclusion, Finding
 from meshkit.diagnosis.trace.engine.hops import PLAIN_HOPS
 from meshkit.diagnosis.trace.engine.path_kind import Location, PathKind
 from meshkit.diagnosis.trace.plain.causes import PLAIN_CAUSES
 from meshkit.diagnosis.trace.plain.evidence import PlainEvidence
 from meshkit.diagnosis.trace.plain.measurements import Variation
+
+ADMIT = (
+    "admit the caller's namespace with the exposure's --allow-namespace, or with the ServiceExport's annotation "
+    "meshkit.dev/allow-namespaces. If it is admitted, restore the proxies' NetworkPolicy: meshkit federate"
+)
 
 
 def _locate(e: PlainEvidence, hop: Hop, problem: Problem) -> Location:
@@ -52,9 +59,20 @@ def find_causes(e: PlainEvidence) -> list[Finding]:
 
 
 def _add_details(e: PlainEvidence, finding: Finding) -> Finding:
-    for conclusion in (*e.conclusions.get(finding.code, ()), *_explain_target(e)):
+    for conclusion in (*e.conclusions.get(finding.code, ()), *_explain_target(e), *_explain_import(e, finding)):
         finding = conclusion.add_to(finding)
     return finding
+
+
+def _explain_import(e: PlainEvidence, finding: Finding) -> Iterator[Conclusion]:
+    """Yield a replacement for a fix that would name a port or a Service that meshkit has generated."""
+    backend = e.backend
+    if not backend or backend.spec.get("selector") != PROXY_LABELS:
+        return
+    if finding.hop == "ingress policy":
+        yield Conclusion("", ADMIT)
+    elif backend.namespace == SHARED_NAMESPACE and backend.name in finding.fix:
+        yield Conclusion("", "check the ports and the problems of the exported Service: meshkit expose list")
 
 
 def _explain_target(e: PlainEvidence) -> Iterator[Conclusion]:

@@ -84,7 +84,19 @@ def _describe_backend(e: PlainEvidence, backend: Backend, connect_s: float | Non
     is_accepted = e.tested == "application" or backend.entrance != "load balancer"
     is_reached = is_accepted and e.tested != "proxy" and (e.works or not e.may_not_connect)
     direct = [each.connect_s for endpoint in backend.ready for each in e.direct.get(endpoint, ())]
-    yield _create_hop("destination pod", is_reached, text, direct if is_reached else ())
+    gap = describe_gap(e) if is_reached else ""
+    text = f"{text}; {gap}" if gap else text
+    yield _create_hop("destination pod", is_reached and not gap, text, direct if is_reached else ())
+
+
+def describe_gap(e: PlainEvidence) -> str:
+    """Return why one of several endpoints may fail although the requests work, or an empty string."""
+    ready = e.backend.ready if e.backend else ()
+    if len(ready) <= 1 or not e.works or e.ends_at_controller:
+        return ""
+    results = [[each for each in e.all_attempts if each.address == endpoint.address] for endpoint in ready]
+    passed = sum(bool(found) and all(each.ok for each in found) for found in results)
+    return f"{passed} of {len(ready)} endpoints were verified one by one" if passed < len(ready) else ""
 
 
 def _describe_policy(e: PlainEvidence, hop: Hop, check: PolicyCheck, *, is_crossed: bool) -> Iterator[HopResult]:

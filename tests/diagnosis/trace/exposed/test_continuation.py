@@ -38,6 +38,8 @@ KILLED = create(PATH, "degraded", "exposure_oom_kill", "service")
         (ANSWERED, WORKING, "healthy", None),
         (ANSWERED, KILLED, "degraded", "exposure_oom_kill"),
         (ANSWERED, DOWN, "degraded", "application_no_pods"),
+        (ANSWERED, create(PATH, "broken", "requests_failing", "service"), "broken", "requests_failing"),
+        (ANSWERED, create(PATH, "broken", "caller_egress_denied", "lookup"), "degraded", "caller_egress_denied"),
         (CONNECTED, DOWN, "broken", "application_no_pods"),
         (CONNECTED, create(PATH, "unknown"), "unknown", None),
         (ABORTED, DOWN, "broken", "application_no_pods"),
@@ -72,3 +74,15 @@ def test_user_without_access_keeps_verdict_and_learns_of_import(near, codes):
     assert [each and each.code for each in (found.cause, *found.other_findings)] == codes
     assert found.unavailable == (("the path to eks/shop", "permission denied"),)
     assert PROXY_LOG not in str(found)
+
+
+@pytest.mark.parametrize(
+    ("verdict", "near", "far"),
+    [
+        ("degraded", ("response_slow", "application"), ("network_slow", "network")),
+        ("broken", ("ingress_policy_denies", "ingress policy"), ("caller_not_exposed", "lookup")),
+        ("broken", ("egress_policy_denies", "egress policy"), ("caller_egress_denied", "lookup")),
+    ],
+)
+def test_one_fault_is_one_finding(verdict, near, far):
+    assert join(create(PLAIN_HOPS, verdict, *near), create(PATH, verdict, *far), HANDOVER).other_findings == ()

@@ -350,3 +350,22 @@ def test_causes_have_unique_codes_and_complete_texts() -> None:
 
 def test_fake_gateway_has_cluster_for_datacenter() -> None:
     assert NEAR in (healthy().source.gateway or pytest.fail("no gateway")).clusters
+
+
+def test_service_never_passes_on_broken_path() -> None:
+    for case in (*CASES, *BETWEEN, *OF_ENVOY):
+        found = diagnose(case.change(healthy()))
+        assert (found.verdict, found.hops[-1].verdict) != ("broken", "passes"), case
+
+
+def test_untested_replicas_and_network_do_not_pass() -> None:
+    view = healthy().destination.consul
+    view = replace(view, sidecars=(*view.sidecars, replace(view.sidecars[0], address="10.42.0.77")))
+    found = diagnose(replace(seen.with_destination(healthy(), consul=view), measurements={}))
+
+    assert [each.hop for each in found.hops if each.verdict != "passes"] == [
+        "network",
+        "destination sidecar",
+        "service",
+    ]
+    assert "1 of 2 replicas" in found.limit

@@ -86,7 +86,7 @@ def test_disconnected_envoy_gets_fix_for_its_error(context, monkeypatch, log, co
 def test_unreadable_log_rules_nothing_out(context, monkeypatch):
     monkeypatch.setattr(type(context.kube["aks"]), "history", lambda *_: "")
 
-    assert "no readable log" in logs.quote_problem(context.kube["aks"], [create_restarted()]).text
+    assert "logged nothing" in logs.quote_problem(context.kube["aks"], [create_restarted()]).text
 
 
 def test_evicted_pod_is_not_blamed_while_others_run(context, monkeypatch):

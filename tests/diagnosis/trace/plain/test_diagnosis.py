@@ -233,3 +233,17 @@ def test_only_new_exit_of_serving_container_counts():
     assert describe_exit(POD, create_pod("main", "state"), 80) == "container main exited with code 137 (OOMKilled)"
     assert not describe_exit(create_pod("main", "state"), create_pod("main", "lastState"), 80)
     assert not describe_exit(POD, create_pod("logs", "state"), 80)
+
+
+@pytest.mark.parametrize(("failed", "verdict"), [(1, "degraded"), (30, "broken")])
+def test_single_success_does_not_make_a_path_work(failed, verdict):
+    assert judge(GOOD, *[replace(GOOD, status=500)] * failed).verdict == verdict
+
+
+@pytest.mark.parametrize(("results", "verdict"), [([GOOD], "passes"), ([], "unknown"), ([GOOD, DROPPED], "unknown")])
+def test_pods_pass_only_if_each_endpoint_does(results, verdict):
+    other = replace(ENDPOINT, address="10.0.0.3")
+    direct = {other: [replace(each, address=other.address) for each in results]} if results else {}
+    found = judge(GOOD, first=Leg(replace(BACKEND, endpoints=[ENDPOINT, other])), direct=direct)
+    assert {each.hop: each.verdict for each in found.hops}["destination pod"] == verdict
+    assert bool(found.limit) == (verdict == "unknown")

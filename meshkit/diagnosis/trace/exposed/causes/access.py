@@ -29,9 +29,10 @@ def _detect_denied(evidence: ExposedEvidence) -> Problems:
     if entries is None or not path.is_exposed:
         return
     rule = catalog.find_rule(entries, get_identity(path.caller), get_identity(path.server), allowed=None)
-    if rule is None:
-        yield Problem(f"no intention allows connections from {path.caller} to {path.server}")
-    elif rule.action == "deny":
+    if rule is None or (rule.action == "deny" and rule.source == rule.destination == "*"):
+        text = f"no intention allows connections from {path.caller} to {path.server}"
+        yield Problem(text, fix="restore the intention: {restore}")
+    elif rule.action == "deny":  # a user has written this intention
         yield Problem(f"the intention from {rule.source} to {rule.destination} denies {path.caller}")
 
 

@@ -8,7 +8,7 @@ from meshkit.diagnosis.trace.engine.cause import Causes
 from meshkit.diagnosis.trace.exposed.causes.symptoms import IMPORT_UNREACHABLE, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, ExposedEvidence
 from meshkit.services.exports.pod.entries import ALLOWED_ANNOTATION, CLUSTERS_ANNOTATION
-from meshkit.services.expose import members
+from meshkit.services.expose import isolation_outcomes, members
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.planning.objects import is_own
 from meshkit.services.expose.planning.services import is_headless
@@ -17,6 +17,7 @@ from meshkit.services.expose.proxy_names import POD_LABELS
 
 HEAL = "restore the objects of the Service's release: {heal}"
 NOT_EXPOSED = "caller_not_exposed"
+EGRESS_DENIED = "caller_egress_denied"
 ALLOW_SHARED = "allow egress to namespace meshkit-system, without ports: {kubectl_origin} describe networkpolicies"
 REPAIR_ZONE = "restore the DNS server for exported Services, and the forwarding of its zone: meshkit federate"
 
@@ -88,6 +89,8 @@ def detect_wrong_import(evidence: ExposedEvidence) -> Problems:
         yield Problem(f"meshkit did not create Service {name} in {path.caller}", fix=fix)
     elif found["spec"].get("selector") != POD_LABELS or targets.get(path.port.port) != path.port.proxy_port:
         fix = f"re-create the Service: {{kubectl}} delete service {name} && {{restore}}"
+        if path.exposure.is_shared:  # the controller corrects its own Services
+            fix = ""
         yield Problem(f"the selector or a port of Service {name} in {path.caller} was changed", fix=fix)
     elif path.exposure.member and not path.exposure.is_shared:
         yield from _detect_wrong_record(evidence, found["spec"]["clusterIP"])
@@ -182,23 +185,28 @@ def _detect_dead_import(evidence: ExposedEvidence) -> Problems:
 
 
 @CAUSES.add(
-    "caller_egress_denied",
+    EGRESS_DENIED,
     "NetworkPolicies don't let the workload connect to the proxies",
     symptom="the workload's connections time out if the cluster enforces NetworkPolicies",
     evidence="policies limit the workload's egress, and none of their rules matches the proxies and their port",
     fix="add an egress rule for pods with the label meshkit.dev/proxy=true, without ports, to one of the policies: "
     "{kubectl_origin} describe networkpolicies",
-    severity="warning",
+    is_about_callers=True,
 )
 def _detect_egress(evidence: ExposedEvidence) -> Problems:
-    if evidence.blocking:
-        client = evidence.path.workload or "any pod"
-        fix = ALLOW_SHARED if evidence.path.exposure.is_shared else ""
-        yield Problem(
-            f"no rule of NetworkPolicy {', '.join(evidence.blocking)} lets {client} connect to port "
-            f"{evidence.path.port.proxy_port} of pods with the label meshkit.dev/proxy=true",
-            fix=fix,
-        )
+    path = evidence.path
+    if not evidence.blocking or not path.is_exposed:
+        return
+    text = (
+        f"no rule of NetworkPolicy {', '.join(evidence.blocking)} lets {path.workload or 'any pod'} connect to the "
+        f"proxies in namespace {path.caller.namespace}, which listen on other ports than the Service"
+    )
+    fix = ALLOW_SHARED if path.exposure.is_shared else ""
+    outcome = isolation_outcomes.get_outcome(path.exposure, path.caller, evidence.source.isolation or {})
+    if outcome == isolation_outcomes.OPEN:
+        yield Problem(f"{text}; the cluster may not enforce NetworkPolicies", fix=fix, severity="warning")
+    else:
+        yield Problem(text, fix=fix)
 
 
 @CAUSES.add(
@@ -206,12 +214,13 @@ def _detect_egress(evidence: ExposedEvidence) -> Problems:
     "the destination's datacenter is drained",
     symptom="requests go to another datacenter, or fail if no other datacenter is ready",
     evidence="the proxies report the state drained",
-    fix="when the datacenter can take requests again, run: meshkit undrain {destination_dc} {name}",
+    fix="when the datacenter can take requests again, run: meshkit undrain {destination_dc} {exposure}",
 )
 def _detect_drained(evidence: ExposedEvidence) -> Problems:
     if DRAINED in evidence.states:
         there = evidence.path.server.datacenter
-        yield Problem(f"{there} is drained for {evidence.path.exposure.hostname}", there)
+        exposure = evidence.path.exposure
+        yield Problem(f"{there} is drained for {exposure.hostname}", there, names={"exposure": exposure.full_name})
 
 
 @CAUSES.add(

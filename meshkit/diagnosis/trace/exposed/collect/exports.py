@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import difflib
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Exposure, Place
@@ -18,6 +20,11 @@ from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_M
 from meshkit.services.expose import members, proxy_config
 
 EXPORT_PROBLEM = "export_problem"
+SIMILAR = 0.8
+
+
+class UnusableExportError(MeshkitError):
+    """A controller reports why callers can't use an export. A trace to a URL makes this its cause."""
 
 
 @dataclass(frozen=True)
@@ -49,6 +56,7 @@ def find_paths(context: Context, origin: Place, wanted: ExportName, workload: st
     parts = [part for each in exported for part in each.split() if wanted.is_for(part)]
     if not parts:
         _explain_absence(context, reading, wanted, reading.states)
+        denials.raise_first(reading.errors.values())
         return []
     if origin.datacenter in reading.errors:
         raise reading.errors[origin.datacenter]
@@ -97,6 +105,33 @@ def create_hint(context: str, problem: Problem) -> str:
     return f"correct the export or its Service: {command} describe serviceexport {name}"
 
 
+def explain_port(context: Context, paths: Sequence[ExposedPath], port: int) -> None:
+    """Raise UnusableExportError if a cluster exports a port that the paths lack, because it has lost a conflict."""
+    if not paths or not paths[0].conflicts:
+        return
+    name = paths[0].exposure.full_name
+    for datacenter, state in reader.read(context).states.items():
+        entries = [each for each in state.entries.get(datacenter, ()) if each.full_name == name]
+        conflicts = [each for each in state.problems if (each.export, each.reason) == (name, "PortConflict")]
+        if conflicts and any(each.port == port for entry in entries for each in entry.ports):
+            hint = create_hint(context.get_cluster(datacenter).context, conflicts[0])
+            raise UnusableExportError(
+                f"ServiceExport {name} has a conflict: {conflicts[0].text}", hint, scope=datacenter
+            )
+
+
+def find_similar(context: Context, namespace: str, name: str) -> Exposure | None:
+    """Return the exposed or exported Service that a mistyped name may mean. An empty namespace stands for all."""
+    shared = (*reader.read(context).list_exports(context.federation.zone), *context.federation.exposures)
+    known = {
+        word: each
+        for each in shared
+        if namespace in ("", each.namespace, *(place.namespace for place in each.callers))
+        for word in (each.service, each.hostname)
+    }
+    return next((known[each] for each in difflib.get_close_matches(name, known, 1, SIMILAR)), None)
+
+
 def _choose(parts: list[Exposure], origin: Place, wanted: ExportName) -> list[Exposure]:
     """Return the named parts of one exposure. Without a namespace, prefer the origin's own."""
     parts = [each for each in parts if each.namespace == origin.namespace] or parts
@@ -114,11 +149,9 @@ def _explain_absence(context: Context, reading: reader.Reading, wanted: ExportNa
     name = f"{wanted.namespace}/{wanted.name}"
     for datacenter in datacenters:
         state = reading.states.get(datacenter, State())
-        reasons = [each.text for each in state.problems if each.export == name]
-        if reasons:
-            command = kubectl(context.get_cluster(datacenter).context, wanted.namespace)
-            hint = f"show its conditions: {command} describe serviceexport {wanted.name}"
-            raise MeshkitError(f"ServiceExport {name} has no effect: {reasons[0]}", hint, scope=datacenter)
+        if problems := [each for each in state.problems if each.export == name]:
+            hint = create_hint(context.get_cluster(datacenter).context, problems[0])
+            raise UnusableExportError(f"ServiceExport {name} has no effect: {problems[0].text}", hint, scope=datacenter)
 
 
 def _list_conflicts(reading: reader.Reading, exposure: Exposure) -> tuple[str, ...]:

@@ -60,6 +60,8 @@ def find_exported(context: Context, source: Origin, destination: ExposedName) ->
         hint = "correct the name, or create a ServiceExport next to the Service. List all: meshkit expose list"
         if not context.federation.service_exports:
             hint = "turn on ServiceExports: meshkit federate --service-exports"
+        if similar := exports.find_similar(context, wanted.namespace, wanted.name):
+            hint = _suggest(origin, similar)
         raise UsageError(f"no cluster exports {wanted.namespace}/{wanted.name}", hint)
     if (count := len({each.exposure.member for each in paths})) > MAX_MEMBERS:
         hint = f"name one member: meshkit trace {source} {paths[0].home}/{paths[0].address}"
@@ -72,6 +74,7 @@ def find_paths(context: Context, source: Origin, destination: ExposedName) -> li
     paths = find_exported(context, source, destination) or _find_exposed(context, source, destination)
     named = [each for each in paths if not destination.port or each.port.port == int(destination.port)]
     if not named:
+        exports.explain_port(context, paths, int(destination.port))
         ports = ", ".join(map(str, sorted({each.port.port for each in paths})))
         hint = f"use one of {ports}, or trace all ports: meshkit trace {source} {destination}"
         raise UsageError(f"port {destination.port} of {destination.host.text} is not exposed", hint)
@@ -79,7 +82,7 @@ def find_paths(context: Context, source: Origin, destination: ExposedName) -> li
 
 
 def find_imported(federation: Federation, service: PathService) -> list[ExposedPath]:
-    """Return the paths from an imported Service to all places that serve it. A headless one leads to all members."""
+    """Return the paths from an imported Service to each port in all serving places, and to all members."""
     datacenter = next((dc.name for dc in federation.datacenters if dc.context == service.context), "")
     caller = Place(datacenter, service.namespace)
     paths = []
@@ -89,7 +92,6 @@ def find_imported(federation: Federation, service: PathService) -> list[ExposedP
             paths += [
                 ExposedPath(exposure=part, port=port, origin=caller, caller=caller, server=server)
                 for port in part.ports
-                if port.port == service.port
                 for server in part.servers
             ]
     return paths
@@ -168,11 +170,17 @@ def _find_exposures(context: Context, origin: Place, there: Place, name: str) ->
         hint = f"name a namespace that serves it: meshkit trace {origin} {named[0].servers[0]}/{named[0].hostname}"
     elif part := next((each for each in split_all(context.federation.exposures) if each.member == name), None):
         hint = f"add the Service to a member's name: meshkit trace {origin} {part.servers[0]}/{part.dns_name}"
+    elif similar := exports.find_similar(context, there.namespace, name):
+        hint = _suggest(origin, similar)
     elif there.namespace:
         hint = f"correct the name, or expose the Service: meshkit expose create {there}/{name} --to {origin}"
     else:
         hint = "list the exposures: meshkit expose list"
     raise UsageError(f"{name} is not exposed from {str(there).rstrip('/')}", hint)
+
+
+def _suggest(origin: Place, similar: Exposure) -> str:
+    return f"correct the name: meshkit trace {origin} {similar.sources[0].datacenter}/{similar.full_name}"
 
 
 def _find_caller(exposure: Exposure, origin: Place) -> Place:

@@ -57,7 +57,7 @@ def explain_import(subject: Subject) -> Conclusion | None:
 def allow_egress(subject: Subject) -> Conclusion | None:
     """Return the NetworkPolicy that lets the calling workload reach the proxies."""
     path = subject.evidence.path
-    if path.exposure.is_shared:  # the port differs between clusters, and changes with a re-created export
+    if not path.workload:
         return None
     labels = namespaces.read_labels(subject.context, path.origin, path.workload)
     client = Party("", {"metadata": {"name": path.workload, "namespace": path.origin.namespace, "labels": labels}})

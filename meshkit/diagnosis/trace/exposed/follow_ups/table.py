@@ -41,12 +41,19 @@ def _quote_log(subject: Subject, pattern: str = "") -> Conclusion | None:
     return logs.quote_problem(subject.kube, subject.pods, pattern)
 
 
+def _quote_application(subject: Subject) -> Conclusion | None:
+    """Replace the advice to read a log that is empty. This must be the last step, because a fix ends the steps."""
+    fix = f"list the failed and slow requests: meshkit traffic {subject.evidence.path.exposure.full_name} --requests"
+    is_about_log = " logs " in subject.finding.fix
+    return logs.quote_problem(subject.kube, subject.pods, otherwise=fix if is_about_log else "")
+
+
 STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
-    "application_closes": (_explain_exit, _quote_log, application.explain_tls),
-    "application_errors": (_quote_log,),
+    "application_closes": (_explain_exit, application.explain_tls, _quote_application),
+    "application_errors": (_quote_application,),
     "application_no_pods": (application.explain_selector, application.explain_port_name, application.explain_unready),
     "application_refuses": (_explain_exit, application.explain_listener, application.explain_policies),
-    "application_slow": (_quote_log, _explain_delay),
+    "application_slow": (_explain_delay, _quote_application),
     "application_unreachable": (application.explain_policies,),
     "caller_egress_denied": (proxies.allow_egress,),
     "exposure_slow": (_explain_delay,),
@@ -59,7 +66,7 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "proxies_envoy_silent": (_explain_delay,),
     "proxies_no_response": (proxies.compare_callers, proxies.explain_departure, proxies.explain_arrival),
     "proxies_not_ready": (_explain_proxies,),
-    "requests_failing": (_explain_exit, _quote_log),
+    "requests_failing": (_explain_exit, _quote_application),
 }
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from meshkit.base import denials
 from meshkit.base.model.problems import Problem, Problems
 from meshkit.diagnosis.trace.common.clusters import CLUSTER_UNREACHABLE, UnreachableCluster
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding
@@ -27,7 +28,7 @@ def _get_reason(evidence: Evidence, name: str, datacenter: str) -> str:
 @CAUSES.include(CLUSTER_UNREACHABLE)
 def _observe_unreachable_clusters(evidence: Evidence) -> Iterator[UnreachableCluster]:
     for side in evidence.sides:
-        if not side.reachable:
+        if not side.reachable and not denials.is_denial(evidence.find_error(API_SERVER, side.datacenter)):
             yield UnreachableCluster(side.datacenter, evidence.find_error(API_SERVER, side.datacenter))
 
 
@@ -76,7 +77,8 @@ def _detect_no_leader(evidence: Evidence) -> Problems:
 )
 def _detect_unreachable_servers(evidence: Evidence) -> Problems:
     for side in evidence.sides:
-        if side.reachable and side.consul is None:
+        is_denied = denials.is_denial(evidence.find_error(CONSUL, side.datacenter))
+        if side.reachable and side.consul is None and not is_denied:
             text = f"can't reach a Consul server in {side.datacenter}"
             yield Problem(text + _get_reason(evidence, CONSUL, side.datacenter), side.datacenter)
 
