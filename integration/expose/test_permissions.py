@@ -93,5 +93,8 @@ def test_role_edit_leads_to_complete_list(lab, shop, tmp_path):
         for options in ([], contexts):
             done = team.meshkit(*command, *options, check=False)
             assert done.returncode
+            if command[:2] in (("expose", "list"), ("traffic", "--for")):
+                assert "docs/guides/on-call.md" in done.stderr
+                continue
             assert {word for word in words if word not in done.stderr} == set(), done.stderr
             assert "docs/operations/examples/exposer.yaml" in done.stderr

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 
 from meshkit.api.release_access import Access, ReleaseChoice
+from meshkit.base import denials
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.deletions import Deletion
@@ -44,6 +45,12 @@ class _Search:
         known = {name for each in sightings.values() for name in each.record.extent.clusters}
         return {name: error for name, error in self.errors.items() if name in known or self.access.choice.contexts}
 
+    def require_permissions(self) -> None:
+        """Raise ForbiddenError if the user may not search a cluster that has a release, or may have the only ones."""
+        releases = release_status.group(self.seen).values()
+        for errors in [self.find_missing(each) for each in releases] or [self.errors]:
+            denials.require_none((f"the releases in {name}", error.text) for name, error in errors.items())
+
     def require_complete(self, sightings: Mapping[str, Sighting]) -> list[ClusterChange]:
         """Return the skipped clusters of a release, or raise their errors."""
         missing = self.find_missing(sightings)
@@ -56,12 +63,14 @@ class _Search:
 def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, ...]:
     """Return the state and the drift of each release in each cluster."""
     with _search(caller, choice) as search:
+        search.require_permissions()
         session = search.found.session
 
         def inspect(each: ReleaseStatus) -> ReleaseStatus:
             try:
                 return inspection.inspect(session.kube[each.cluster], session.get_cluster(each.cluster), each)
             except (UnreachableError, ForbiddenError) as error:
+                denials.require_none([(f"release {each.name} in {each.cluster}", error.text)])
                 return replace(each, state=UNREACHABLE, detail=error.text)
 
         found = call_each(inspect, release_status.summarize(search.seen))
@@ -85,6 +94,7 @@ def read_status(caller: Caller, choice: ReleaseChoice) -> tuple[ReleaseStatus, .
 def read_history(caller: Caller, choice: ReleaseChoice) -> tuple[HistoryEntry, ...]:
     """Return the entries of all clusters, oldest first."""
     with _search(caller, choice) as search:
+        search.require_permissions()
         found: list[HistoryEntry] = []
         for cluster, sightings in search.seen.items():
             for sighting in sightings:

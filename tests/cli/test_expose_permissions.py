@@ -61,9 +61,7 @@ def test_rules_are_enough_for_official_chart(world, meshkit, monkeypatch):
     assert ("create", "serviceintentions") in used
 
 
-@pytest.mark.parametrize(
-    "line", [EXPOSE, "expose list", "expose delete backend --yes", "drain eks", "shift backend aks=1"]
-)
+@pytest.mark.parametrize("line", [EXPOSE, "expose delete backend --yes", "drain eks", "shift backend aks=1"])
 def test_missing_permission_shows_all_permissions(federated, meshkit, line):
     assert meshkit(*EXPOSE.split()).code == 0
     forbid(federated, "get", "configmaps")
@@ -78,7 +76,7 @@ def test_hidden_federation_shows_all_permissions(federated, meshkit, monkeypatch
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other machine"))
     (tmp_path / "kubeconfig").write_text(json.dumps({"contexts": [{"name": "aks", "context": {}}]}))
     forbid(federated, "get", "configmaps")
-    said = meshkit("traffic").err
+    said = meshkit("drain", "eks").err
     assert "you may not read Consul's namespace in aks" in said
     assert "get, patch: secrets named meshkit-state" in said
 

@@ -69,3 +69,5 @@ def _list_problems(page: Mapping[str, Any]) -> Iterator[str]:
         yield f"the agent can't store outages: {page['storage_error']}"
     for namespace, why in page["unread_namespaces"].items():
         yield f"outages can lack changes in namespace {namespace}: {why}"
+    for namespace, why in page.get("unread_proxies", {}).items():
+        yield f"outages can lack the failing requests in namespace {namespace}: {why}"

@@ -41,7 +41,7 @@ JOB_RESULTS = f"{PROBE_RELEASE}-results-job-"
 """Start of the names of the ConfigMaps with results of CronJobs."""
 
 STORED_AGE_S = 900.0
-"""Seconds after which an agent that can write its ConfigMaps has certainly stored a result."""
+"""Seconds after which stored results no longer show the present. By default, agents store them each minute."""
 
 
 @dataclass
