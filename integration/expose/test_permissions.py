@@ -79,6 +79,47 @@ def test_members_need_only_their_own_role_in_addition(lab, shop, exposer):
     wait_until_removed(lab, shop)
 
 
+@pytest.fixture
+def viewer(lab, shop, tmp_path):
+    """Yield the lab for a ServiceAccount with Kubernetes's role ``view`` in all namespaces."""
+    for each in lab.names:
+        lab.kubectl(each, "-n", shop, "create", "serviceaccount", "viewer")
+        lab.kubectl(each, "create", "clusterrolebinding", shop, "--clusterrole=view", f"--serviceaccount={shop}:viewer")
+    yield log_in(lab, shop, "viewer", tmp_path)
+    for each in lab.names:
+        lab.kubectl(each, "delete", "clusterrolebinding", shop)
+
+
+def test_role_view_gets_true_answer_or_one_message(lab, shop, exposer, viewer):
+    near, far = lab.names
+    exposer.meshkit(*list_commands(lab, shop)[0])
+    assert f"{near}/{shop}" in viewer.meshkit("expose", "proxies").stdout
+    trace = f"trace {near}/{shop} {far}/{shop}/web"
+    for line in (
+        "status",
+        "check",
+        "expose list",
+        "traffic",
+        "traffic --requests",
+        trace,
+        "intentions",
+        "certificates",
+    ):
+        done = viewer.meshkit("--quiet", *line.split(), check=False)
+        assert (bool(done.returncode), done.stdout) == (True, ""), line
+        error, hint, _ = done.stderr.splitlines()
+        assert f'{shop}:viewer" cannot ' in error
+        assert "docs/guides/on-call.md" in hint
+
+    # Earlier releases apply the marker without the copy of the desired state.
+    get = ("-n", "consul", "get", "configmap", "meshkit-federation", "-ojson")
+    marker = yaml.safe_load(lab.kubectl(near, *get))
+    marker["metadata"] = {key: marker["metadata"][key] for key in ("name", "namespace", "labels", "annotations")}
+    marker["data"] = {"federation.json": marker["data"]["federation.json"]}
+    lab.kubectl(near, "apply", "--server-side", "--field-manager=meshkit", "-f-", text=yaml.safe_dump(marker))
+    assert "an older meshkit" in viewer.meshkit("expose", "proxies", check=False).stderr
+
+
 def test_role_edit_leads_to_complete_list(lab, shop, tmp_path):
     for each in lab.names:
         lab.kubectl(each, "-n", shop, "create", "serviceaccount", "team")

@@ -230,6 +230,7 @@ def _search(caller: Caller, choice: ReleaseChoice) -> Iterator[_Search]:
                 error.hint = "name your namespace, such as: --namespace shop"
         errors |= {each.cluster.name: each.error for each in found.selection.unreachable}
         if not any(seen.values()) and (choice.contexts or not seen):
+            denials.raise_first(errors.values())
             session.raise_errors(errors, len(errors) + len(seen))
         for name, error in errors.items():
             caller.observe(Note(f"can't search for releases: {error.text}", name))

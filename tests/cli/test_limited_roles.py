@@ -75,7 +75,7 @@ def test_view_gets_one_message(shop, log_in):
         "certificates",
         "intentions",
     ):
-        assert_one_message(user.run(line), "pods/portforward")
+        assert_one_message(user.run(f"--quiet {line}"), "pods/portforward")
 
 
 def test_view_gets_stored_results_unless_they_are_outdated(shop, world, log_in):

@@ -157,13 +157,17 @@ def refuse_each(user, line, *, has_secrets=True):
     assert requests
     everywhere = {tuple(each for each in requests if each[1:] == request[1:]) for request in requests}
     groups = sorted({(each,) for each in requests} | everywhere)
-    faults = [f"{group}: {fault}" for group in groups if (fault := find_fault(line, full, ask(group)))]
-    assert not faults, "\n".join(faults)
+    faults = [
+        f"{' '.join(group[0])} (of {len(group)}): {fault}"
+        for group in groups
+        if (fault := find_fault(line, full, ask(group)))
+    ]
+    assert not faults, "\n".join([line, *faults])
 
 
 def add_activity(shop, *, is_broken):
     """Add traffic and results of scheduled probes. In a broken mesh, these fail, and the application has no pods."""
-    shop.run("probe schedule")
+    shop.run("probe schedule --yes")
     shop.pages["/traffic"]["flows"] = [FLOW]
     world = shop._world
     for name, cluster in world.clusters.items():
@@ -187,7 +191,7 @@ def test_each_command_is_tested_or_does_not_only_read():
 
 QUICK = ["status", "expose list", "traffic", "traffic --requests", TRACE, "probe results"]
 SLOW = ["check", "check --deep", "ui", "support-bundle"]
-SETTINGS = ["expose proxies", "probe schedule list", "intentions", "failover list", "certificates", "discover", "init"]
+SETTINGS = ["expose proxies", "intentions", "failover list", "certificates", "discover", "init", "probe schedule list"]
 
 
 @pytest.mark.parametrize("has_secrets", [False, pytest.param(True, marks=pytest.mark.long)], ids=["on-call", "admin"])
@@ -198,10 +202,11 @@ def test_diagnosis_is_true_or_names_permission(shop, log_in, line, is_broken, ha
     refuse_each(log_in(), line, has_secrets=has_secrets)
 
 
-@pytest.mark.parametrize("line", SETTINGS)
-def test_settings_are_true_or_name_permission(shop, log_in, line):
-    shop.run("probe schedule")
-    refuse_each(log_in(), line)
+def test_settings_are_true_or_name_permission(shop, log_in):
+    shop.run("probe schedule --yes")
+    user = log_in()
+    for line in SETTINGS:
+        refuse_each(user, line)
 
 
 def test_dns_status_is_true_or_names_permission(world, meshkit, log_in):

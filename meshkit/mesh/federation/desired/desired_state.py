@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION, Federation
 from meshkit.clusters import contexts
@@ -105,4 +106,7 @@ def _create_unnamed_error(name: str, members: Collection[str]) -> UsageError:
 def _load(caller: Caller, name: str, namespace: str, contexts: Sequence[str] = ()) -> State:
     """Return the state of a new federation, or of one on this machine or in these contexts (default: all)."""
     found = lookup.find(name, namespace, contexts)
-    return lookup.load(caller, found) if found else lookup.select(name, caller.passphrase)
+    state = lookup.load(caller, found) if found else lookup.select(name, caller.passphrase)
+    if denials.is_denial(state.read_error):  # the federation must not look like a new one
+        state.require_complete()
+    return state
