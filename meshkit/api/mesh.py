@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
 from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
+from meshkit.base import denials
 from meshkit.base.config.duration import parse_option
 from meshkit.base.model.exposure import ExposeRequest, Jwt
 from meshkit.base.model.federation_state import FederationState
@@ -51,7 +52,7 @@ class Mesh:
         """Return the state of datacenters and links, and all problems. An unreachable cluster is one of these."""
         from meshkit.api import health
 
-        with self._connect() as (_, context):
+        with self._read() as (_, context):
             return health.read_status(context)
 
     def check(self, *, deep: bool = False) -> CheckReport:
@@ -61,7 +62,7 @@ class Mesh:
         else:
             from meshkit.api.health import check as examine
 
-        with self._connect(partial=deep) as (_, context):
+        with self._read(partial=deep) as (_, context):
             return examine(context)
 
     def trace(
@@ -84,14 +85,14 @@ class Mesh:
         options = parse_options(path=path, headers=headers)
         arguments = parse_arguments(source, destination)
         arguments.check_federated()
-        with self._connect(partial=True) as (caller, context):
+        with self._read(partial=True) as (caller, context):
             return tracers.trace(caller, federated.resolve(context, arguments), options, by_name=by_name)
 
     def intentions(self) -> Sequence[Intention]:
         """Return the intentions in the order in which Consul applies them."""
         from meshkit.mesh.federation.config_entries import service_intentions
 
-        with self._connect() as (_, context):
+        with self._read() as (_, context):
             return service_intentions.list_intentions(context)
 
     def allow(self, source: str, destination: str) -> bool:
@@ -151,7 +152,7 @@ class Mesh:
         """Return the exposed Services with their current states."""
         from meshkit.api import exposure_list
 
-        with self._connect_for_exposures() as (_, context):
+        with self._read() as (_, context):
             return exposure_list.list_services(context)
 
     def verify_exposure(self, name: str = "") -> Result:
@@ -165,7 +166,7 @@ class Mesh:
         """Return the settings of the proxies in each ``CLUSTER/NAMESPACE`` (default: all with proxies or settings)."""
         from meshkit.api import proxy_tuning
 
-        with self._connect_for_exposures(partial=True) as (_, context):
+        with self._read(partial=True) as (_, context):
             return proxy_tuning.list_settings(context, as_texts(namespaces))
 
     def set_proxies(
@@ -211,7 +212,7 @@ class Mesh:
         from meshkit.services.expose.prices import load
 
         window_s = parse_option("--for", duration, traffic.MIN_WINDOW_S, traffic.MAX_WINDOW_S)
-        with self._connect_for_exposures(partial=True) as (caller, context):
+        with self._read(partial=True) as (caller, context):
             known = load(context.federation, os.fspath(price_file), as_pairs(prices))
             return traffic.measure(caller, context, service, window_s, known)
 
@@ -220,7 +221,7 @@ class Mesh:
         from meshkit.api import traffic_requests
 
         since_s = traffic_requests.parse_since(since)
-        with self._connect(partial=True) as (_, context):
+        with self._read(partial=True) as (_, context):
             return traffic_requests.read(context, service, since_s)
 
     def follow_requests(
@@ -230,7 +231,7 @@ class Mesh:
         from meshkit.api import traffic_requests
 
         since_s = traffic_requests.parse_since(since)
-        with self._connect(partial=True) as (_, context):
+        with self._read(partial=True) as (_, context):
             traffic_requests.follow(context, service, since_s, on_report)
 
     def probe(
@@ -367,7 +368,7 @@ class Mesh:
         since_s = parse_option("--since", since, probe_runs.MIN_AGE_S, probe_runs.MAX_AGE_S)
         conditions = probe_runs.parse_conditions(as_texts(expect))
         percent = parse_objective(slo)
-        with self._connect() as (_, context):
+        with denials.explain(), self._connect() as (_, context):  # the markers have all that this needs
             report = results.collect_results(context, context.federation.name, since_s)
         return probe_runs.evaluate_objective(probe_runs.evaluate(report, conditions), percent)
 
@@ -432,6 +433,11 @@ class Mesh:
             return service_intentions.write(context, Intention(source, destination, action))
 
     @contextmanager
+    def _read(self, *, partial: bool = False) -> Iterator[tuple[Caller, Context]]:
+        with self._attend() as caller, self._choice.read(caller, partial=partial) as context:
+            yield caller, context
+
+    @contextmanager
     def _connect(self, *, partial: bool = False) -> Iterator[tuple[Caller, Context]]:
         with self._attend() as caller, caller.connect(*self._choice.find(caller, partial=partial)) as context:
             yield caller, context
@@ -445,4 +451,5 @@ class Mesh:
             explain_denial(),
             caller.connect(*self._choice.find(caller, partial=partial)) as context,
         ):
+            context.state.require_complete()
             yield caller, context

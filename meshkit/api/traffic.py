@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.api.traffic_selection import select
+from meshkit.base import denials
 from meshkit.base.config.duration import format_duration
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.concurrent_calls import call_all
@@ -43,6 +44,8 @@ def measure(caller: Caller, context: Context, service: str, window_s: float, pri
     flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
     missing = {place: reason for place, reason in (first | last).items() if place in callers}
     missing |= {place: error.text for place, error in unread_exports.items()}
+    if not flows:
+        denials.require_none((f"the traffic of {place}", reason) for place, reason in sorted(missing.items()))
     return TrafficReport(
         window_s=window_s,
         flows=tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),

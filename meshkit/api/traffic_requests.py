@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from typing import NoReturn
 
 from meshkit.api.traffic_selection import Selection, select
+from meshkit.base import denials
 from meshkit.base.config.duration import parse_option
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.requests import reader
@@ -29,8 +31,14 @@ def parse_since(since: str | float) -> float:
 
 
 def read(context: Context, service: str, since_s: float) -> RequestReport:
-    """Return the requests of one Service, or of all. Proxies that can't be read are part of the result."""
-    return _read_selection(select(context, service), since_s)
+    """Return the requests of one Service, or of all. Proxies that can't be read are part of the result.
+
+    Raise ForbiddenError if a permission is missing, and there are no requests to show.
+    """
+    report = _read_selection(select(context, service), since_s)
+    if not any(each.requests for each in report.services):
+        denials.require_none((f"the requests of {name}", reason) for name, reason in report.missing.items())
+    return report
 
 
 def follow(context: Context, service: str, since_s: float, show: Callable[[RequestReport], object]) -> NoReturn:
@@ -43,7 +51,7 @@ def follow(context: Context, service: str, since_s: float, show: Callable[[Reque
         now = context.clock.monotonic()
         report = _read_selection(selection, min(round(now - start), longest_s))
         services = tuple(replace(each, requests=shown.take_new(each.requests, now)) for each in report.services)
-        shown.forget_old(now)
+        shown.end_read(now, is_complete=not report.missing)
         show(replace(report, services=services))
         context.clock.sleep(STEP_S)
         if selection.errors:
@@ -61,13 +69,16 @@ class _ShownRequests:
 
     def __init__(self, keep_s: float) -> None:
         self._keep_s = keep_s
+        self._complete_until = -math.inf
         self._shown_at: dict[Hashable, float] = {}
 
     def take_new(self, requests: Sequence[RecordedRequest], now: float) -> tuple[RecordedRequest, ...]:
         new = []
         twins = Counter[Hashable]()
         for each in requests:
-            if each.age_s < SETTLE_S:
+            # When a calling proxy becomes unreadable, its past requests return with the serving proxy's times.
+            has_returned = not each.calling_proxy and now - each.age_s < self._complete_until
+            if each.age_s < SETTLE_S or has_returned:
                 continue
             fields = each.key, each.at, each.calling_proxy, each.caller_address, each.duration_s
             twins[fields] += 1
@@ -76,5 +87,7 @@ class _ShownRequests:
                 new.append(each)
         return tuple(new)
 
-    def forget_old(self, now: float) -> None:
+    def end_read(self, now: float, *, is_complete: bool) -> None:
+        if is_complete:
+            self._complete_until = now - SETTLE_S
         self._shown_at = {key: at for key, at in self._shown_at.items() if now - at < self._keep_s}

@@ -39,6 +39,12 @@ def list_events(seen: Overview, reported: Sequence[Event]) -> list[Event]:
     return sorted((e for e in found if (e.end or seen.now) > seen.now - DAY_S), key=lambda e: -e.begin)
 
 
+def create_unread(cluster: str, text: str, now: float) -> Event:
+    """Return an entry that says which events of a cluster are missing."""
+    link = f"/cluster/{cluster}"
+    return Event(sign="?", begin=now, end=now, subject=cluster, text=text, clusters=(cluster,), link=link)
+
+
 def parse_warning(cluster: str, event: Manifest) -> Event:
     """Create an event from a Kubernetes event."""
     at = datetime.fromisoformat(get_last_time(event)).timestamp()

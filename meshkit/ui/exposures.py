@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import replace
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import readable_state
 
 
 def read_exposures(context: Context) -> ExposureSummary:
@@ -18,9 +19,12 @@ def read_exposures(context: Context) -> ExposureSummary:
     The update also gives the page's other threads the new token and CA after a rotation.
     """
     if known := context.state.identity():
-        with suppress(MeshkitError):  # keep the last known state
+        try:
             shown = replace(known, federation=context.federation)
             shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
+            readable_state.complete(context.state, shown, lambda dc: context.kube[dc.name])
+        except MeshkitError as error:  # keep the last known state, unless it would stay outdated
+            denials.raise_first([error])
     return examine_exposures(add_new_exposures(context))
 
 

@@ -45,7 +45,7 @@ def _get_state(cluster: Cluster) -> DatacenterState:
     """Return the last state of a cluster, or the error of the last attempt to read it."""
     if cluster.state.error or cluster.state.value is None:
         return observe.create_unreadable_state(cluster.datacenter, cluster.state.error)
-    return replace(cluster.state.value, drift=cluster.drift.value or ())
+    return replace(cluster.state.value, drift=cluster.drift.value or (), drift_error=cluster.drift.error)
 
 
 def _get_schedule(results: Part[AgentResults], now: float) -> AgentResults | Unreadable | None:

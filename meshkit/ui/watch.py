@@ -14,7 +14,8 @@ from typing import Any, TypeVar
 from urllib.parse import quote
 
 from meshkit.api import traffic_requests
-from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base import denials
+from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.model.federation_state import DatacenterState
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import MAX_CALLS, call_all
@@ -37,7 +38,7 @@ from meshkit.probes.outages.records import Records
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.series import Series
 from meshkit.services.expose.requests.listing import RequestReport
-from meshkit.ui.events import Event, parse_revision, parse_warning
+from meshkit.ui.events import Event, create_unread, parse_revision, parse_warning
 from meshkit.ui.exposures import add_new_exposures, read_exposures
 from meshkit.ui.history import DAY_S, History
 from meshkit.ui.nodes import NodeReader
@@ -137,15 +138,7 @@ class ClusterWatcher:
         found, errors = call_all(calls, DETAILS_S)
         now = self._world.now()
         missing = (
-            Event(
-                sign="?",
-                begin=now,
-                end=now,
-                subject=name,
-                text=f"can't read the cluster's events: {error.text}",
-                clusters=(name,),
-                link=f"/cluster/{name}",
-            )
+            create_unread(name, f"can't read the cluster's events: {error.text}", now)
             for name, error in errors.items()
             if not isinstance(error, UnreachableError)
         )
@@ -199,9 +192,13 @@ class ClusterWatcher:
 
     def _read_events(self, dc: Cluster) -> Sequence[Event]:
         kube = self._context.kube[dc.name]
-        warnings = kube.list("Event", dc.namespace, fields="type=Warning")
-        revisions = kube.list_metadata("Secret", dc.namespace, selector="owner=helm")
-        return [parse_warning(dc.name, each) for each in warnings] + [parse_revision(dc.name, r) for r in revisions]
+        warnings = [parse_warning(dc.name, each) for each in kube.list("Event", dc.namespace, fields="type=Warning")]
+        try:
+            revisions = kube.list_metadata("Secret", dc.namespace, selector="owner=helm")
+        except ForbiddenError:
+            text = "can't read Helm's revisions, because you may not list Secrets"
+            return [*warnings, create_unread(dc.name, text, self._world.now())]
+        return warnings + [parse_revision(dc.name, each) for each in revisions]
 
     def _read_state(self, dc: Cluster) -> DatacenterState:
         if not self._world.clusters[dc.name].region:
@@ -323,7 +320,9 @@ class Watcher(ClusterWatcher):
         def read(name: str) -> tuple[Instance, ...]:
             return catalog.parse_instances(self._context.consul(name).health(service, name, proxies=True))
 
-        return call_all({name: partial(read, name) for name in names}, DETAILS_S)[0]
+        found, errors = call_all({name: partial(read, name) for name in names}, DETAILS_S)
+        denials.raise_first(errors.values())
+        return found
 
     def _observe(self, dc: Cluster) -> DatacenterState:
         return reader.read_datacenter(self._context, *self._neighbors[dc.name])

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Generic, TypeVar
 
+from meshkit.base import denials
 from meshkit.base.errors import ForbiddenError, MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.federation_state import DatacenterState
@@ -130,7 +131,7 @@ class World:
             return replace(
                 held,
                 error=error.text,
-                hint=error.hint,
+                hint=denials.HINT if denials.is_denial(error) else error.hint,
                 interval_s=interval_s,
                 failed_since=held.failed_since or self.now(),
                 is_forbidden=isinstance(error, ForbiddenError),

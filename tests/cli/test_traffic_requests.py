@@ -79,12 +79,20 @@ def test_unreadable_proxy_never_looks_healthy(meshkit, records):
             assert "aks/web/proxy-1: timed out\nmeshkit: hint: check your VPN" in result.err
 
 
+def test_lost_cluster_is_missing(world, meshkit):
+    assert meshkit(*COMMAND).out == "shop/backend, last 5 min: no request was recorded\n"
+    world.clusters["eks"].faults.unreachable = True
+    result = meshkit(*COMMAND, "-o", "json")
+    assert (result.code, list(json.loads(result.out)["missing"])) == (3, ["eks/shop"])
+
+
 def test_follow_prints_each_request_once(meshkit, records):
     first = create_request(5, path="/first")
     young = create_request(9, path="/young", age_s=0.1, pod="")
     joined = replace(young, age_s=4, pod="web-1")
     long = create_request(0, path="/long", duration_s=30)
-    records += [Record((first, first, young)), Record((), LOST), Record((long, first, first, joined))]
+    served = create_request(5.04, path="/first", calling_proxy="")
+    records += [Record((first, first, young)), Record((served,), LOST), Record((long, first, first, joined))]
     result = meshkit(*COMMAND, "--follow", "-o", "json")
     found = [(each["path"], each["pod"]) for each in map(json.loads, result.out.splitlines())]
     assert found == [("/first", "web-7"), ("/first", "web-7"), ("/long", "web-7"), ("/young", "web-1")]

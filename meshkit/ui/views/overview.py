@@ -55,7 +55,8 @@ def overview(seen: Overview) -> Markup:
 def verdict(seen: Overview) -> Markup:
     """Return the summary at the top, with the worst problems. Its height is always the same."""
     pairs = len(seen.clusters) * (len(seen.clusters) - 1)
-    lines: list[Markup | str] = [_line(seen, found) for found in seen.problems[:WORST]]
+    causes = [each for each in seen.problems if not each.caused_by]
+    lines: list[Markup | str] = [_line(seen, found) for found in causes[:WORST]]
     kind = "good"
     mark = "✔"
     headline = "No problems found"
@@ -68,12 +69,12 @@ def verdict(seen: Overview) -> Markup:
     elif not seen.healthy:
         kind = "bad"
         mark = "✘"
-        headline = count(len(seen.problems), "problem")
+        headline = count(len(causes), "problem")
         lines = [*lines, examined][:WORST]
     elif lines:
         kind = "warn"
         mark = "!"
-        headline = count(len(seen.problems), "warning")
+        headline = count(len(causes), "warning")
         lines = [*lines, examined][:WORST]
     elif unmeasured := pairs - len(seen.measured):
         kind = "wait"

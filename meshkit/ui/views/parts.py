@@ -67,10 +67,17 @@ def get_link(problem: ListedProblem, clusters: Collection[str]) -> str:
 
 def _problem(found: ListedProblem, now: float, clusters: Collection[str]) -> Markup:
     since = f"since {clock(found.since)}, {format_period(max(now - found.since, 1))}" if found.since else ""
-    text = tag("div", tag("span", found.text), tag("small", since) if since else None, fix(found.fix))
+    advice = tag("small", f"a consequence of {found.caused_by}") if found.caused_by else fix(found.fix)
+    text = tag("div", tag("span", found.text), tag("small", since) if since else None, advice)
     link = tag("a", "Look", href=path, class_="button") if (path := get_link(found, clusters)) else None
     return tag(
-        "li", sign(SIGNS[found.severity]), tag("b", found.subject), text, link, data_key=f"{found.subject} {found.code}"
+        "li",
+        sign(SIGNS[found.severity]),
+        tag("b", found.subject),
+        text,
+        link,
+        data_key=f"{found.subject} {found.code}",
+        class_="consequence" if found.caused_by else "",
     )
 
 

@@ -77,7 +77,7 @@ def service(seen: Overview, name: str, intentions: Rules, instances: Mapping[str
         name,
         SECTION,
         heading(name, text),
-        section("Datacenters", table(columns, rows)),
+        section("Datacenters", table(columns, rows), tag("p", instances) if isinstance(instances, str) else None),
         section("Connections", _connections(name, [each for each in places if each != name], intentions)),
     )
 

@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from meshkit.base import denials
 from meshkit.base.model.exposure import Exposure
 from meshkit.services.expose.requests import shared_traits
 from meshkit.services.expose.requests.model import OK, Record, RecordedRequest
@@ -47,11 +48,12 @@ def create_report(exposures: Sequence[Exposure], record: Record, since_s: float)
     incomplete = {each.name for each in exposures if unread & set(map(str, (*each.callers, *each.servers)))}
     labels = {each.name: each.full_name for each in exposures}
     services = [_summarize(label, requests[name], is_complete=name not in incomplete) for name, label in labels.items()]
+    hints = {denials.HINT if denials.is_denial(error) else error.hint for error in record.unavailable.values()}
     return RequestReport(
         since_s=since_s,
         services=tuple(sorted(services, key=lambda each: (-add_weights(each.requests), each.service))),
         missing={name: record.unavailable[name].text for name in sorted(record.unavailable)},
-        hints=tuple(sorted({error.hint for error in record.unavailable.values() if error.hint})),
+        hints=tuple(sorted(filter(None, hints))),
     )
 
 
