@@ -23,6 +23,7 @@ jobs:
           - --area exports
           - --area sequences
           - --area verdict
+          - --area partial
           - --area unattended
           - --area soak
           - --area databases
