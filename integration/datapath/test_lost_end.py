@@ -7,6 +7,7 @@ import time
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 
 import pytest
 from datapath.mesh import Mesh, wait_for
@@ -20,7 +21,7 @@ SILENCE_S = 20
 
 
 def copy_with_tiny_buffers(folder):
-    with zipfile.ZipFile(io.BytesIO(PROGRAM.archive)) as archive:
+    with zipfile.ZipFile(io.BytesIO(replace(PROGRAM, is_nested=False).archive)) as archive:
         archive.extractall(folder)
     with (folder / "meshkit/services/expose/pod/envoy_parts.py").open("a") as file:
         file.write('UNSENT_LIMIT["int_value"] = RECEIVE_BUFFER["int_value"] = 2000\n')

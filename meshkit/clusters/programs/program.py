@@ -73,6 +73,8 @@ class Program:
     excluded: tuple[str, ...] = ()
     is_updated_in_place: bool = False
     """Whether the ConfigMap has a fixed name. A process then keeps the archive with which it has started."""
+    is_nested: bool = False
+    """Whether to compress the files together. Only a mounted program can do that."""
 
     @property
     def archive(self) -> bytes:
@@ -128,7 +130,7 @@ class Program:
 
     @cached_property
     def _archive(self) -> bytes:
-        return archive.write(self._contents)
+        return archive.write_nested(self._contents) if self.is_nested else archive.write(self._contents)
 
     @cached_property
     def _digest(self) -> str:

@@ -76,6 +76,7 @@ PROGRAM = Program(
         *GREETING_FILES,
     ),
     is_updated_in_place=True,
+    is_nested=True,
 )
 OLD_ENTRY = """\
 import os, sys

@@ -1,14 +1,13 @@
 """Test that bugs in pods log their stacks without values."""
 
-import io
 import json
 import subprocess
 import sys
-import zipfile
 
 import pytest
 
 from meshkit.base.pod import log
+from meshkit.clusters.programs import archive
 from meshkit.diagnosis.capture.live import container
 from meshkit.diagnosis.trace.exposed.collect import connections, requests
 from meshkit.diagnosis.trace.plain.collect import agent
@@ -134,9 +133,8 @@ def test_number_of_different_bugs_is_limited(capsys):
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda each: each.module)
 def test_each_program_logs_uncaught_bugs_once(program, tmp_path):
     module = program.module.replace(".", "/") + ".py"
-    with zipfile.ZipFile(io.BytesIO(program.archive)) as real, zipfile.ZipFile(tmp_path / "program.zip", "w") as broken:
-        for name in real.namelist():
-            broken.writestr(name, BROKEN_MODULE if name == module else real.read(name))
+    files = archive.read(program.archive) | {module: BROKEN_MODULE.encode()}
+    (tmp_path / "program.zip").write_bytes(archive.write(files))
 
     done = run_python("-I", tmp_path / "program.zip", SECRET)
 

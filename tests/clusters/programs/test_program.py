@@ -91,7 +91,7 @@ def create_proxies(monkeypatch):
 @needs_linux("the programs of pods")
 @pytest.mark.parametrize("program", SMALL, ids=lambda each: each.module)
 def test_archive_has_all_imports(program, tmp_path):
-    (tmp_path / "program.zip").write_bytes(program.archive)
+    (tmp_path / "program.zip").write_bytes(archive.write(archive.read(program.archive)))
     done = run_python("-IS", "-c", IMPORT_ALL, tmp_path / "program.zip", program.module)
     assert done.returncode == 0, done.stderr
 
@@ -110,7 +110,8 @@ def test_logged_line_numbers_are_those_of_source(tmp_path):
 @pytest.mark.parametrize("program", [proxy_objects.PROGRAM, workloads.PROGRAM], ids=lambda each: each.module)
 def test_process_keeps_its_archive_when_kubelet_replaces_it(program, tmp_path):
     files = archive.read(program.archive) | {program.module.replace(".", "/") + ".py": LATE_IMPORT}
-    (tmp_path / "old.zip").write_bytes(archive.write(files | {"meshkit/late.py": b"print('old')"}))
+    write = archive.write_nested if program.is_nested else archive.write
+    (tmp_path / "old.zip").write_bytes(write(files | {"meshkit/late.py": b"print('old')"}))
     (tmp_path / "new.zip").write_bytes(archive.write({"meshkit/late.py": b"print('new')"}))
 
     done = run_python("-IS", "old.zip", "new.zip", cwd=tmp_path)
@@ -177,6 +178,7 @@ def test_loader_passes_arguments_and_rest_of_stdin():
     assert json.loads(done.stdout) == {addresses[0]: "open", addresses[1]: "Connection refused"}
 
 
+@needs_linux("the program of a pod")
 def test_proxy_of_old_release_restarts_with_new_config_map(tmp_path):
     """These pods mount the ConfigMap as the package meshkit.expose.pod."""
     mount = tmp_path / "program/meshkit/expose/pod"
