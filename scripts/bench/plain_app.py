@@ -15,6 +15,7 @@ SERVER = "server"
 CLIENT = "client"
 PORT = 8081
 LARGE = "/large"
+FAILING = "/failing"
 LARGE_BYTES = 100_000
 TYPES = "type.googleapis.com/envoy.extensions.filters"
 
@@ -24,7 +25,7 @@ def create_server(datacenter: str, max_connection_s: int = 0) -> Manifest:
 
     With ``max_connection_s``, it asks clients to replace their connections after that time.
     """
-    routes = [_create_route(LARGE, LARGE_BYTES), _create_route("/", 100)]
+    routes = [_create_route(LARGE, LARGE_BYTES), _create_route(FAILING, 100, status=500), _create_route("/", 100)]
     http: Manifest = {
         "@type": f"{TYPES}.network.http_connection_manager.v3.HttpConnectionManager",
         "stat_prefix": SERVER,
@@ -51,13 +52,13 @@ def create_server(datacenter: str, max_connection_s: int = 0) -> Manifest:
     }
 
 
-def _create_route(path: str, size: int) -> Manifest:
+def _create_route(path: str, size: int, status: int = 200) -> Manifest:
     """Return a route with a body that doesn't repeat itself, and with its digest in the header x-sha256."""
     body = Random(size).randbytes(size // 2).hex()  # noqa: S311 - no secret
     digest = {"key": "x-sha256", "value": hashlib.sha256(body.encode()).hexdigest()}
     return {
         "match": {"prefix": path},
-        "direct_response": {"status": 200, "body": {"inline_string": body}},
+        "direct_response": {"status": status, "body": {"inline_string": body}},
         "response_headers_to_add": [{"header": digest}],
     }
 

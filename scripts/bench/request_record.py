@@ -1,0 +1,91 @@
+"""Measure what the proxies' record of requests costs, also while all requests fail."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from statistics import mean
+
+from bench import pod_processes
+from bench.command import Figures
+from bench.exposure import NAMESPACE, Bench
+from bench.plain_app import FAILING
+from meshkit.services.expose.pod.envoy_clusters import RENEWAL_S
+from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY
+from meshkit.services.expose.proxy_names import SELECTOR
+
+CONNECTIONS = 256
+LOAD_S = 10.0
+ROUNDS = ("without", "with", "with", "without")
+"""In this order, a steady drift of the machine's speed cancels out."""
+
+Processes = Mapping[str, Sequence[int]]
+"""The IDs of the proxies' processes, by program."""
+
+
+def compare(bench: Bench) -> Figures:
+    """Saturate the exposure with and without the record, and then twice with requests that all fail."""
+    with bench.connect() as (_, context):
+        kubes = [context.kube[dc.name] for dc in (bench.here, bench.there)]
+        processes = {
+            program: [pid for kube in kubes for pid in pod_processes.find(kube, NAMESPACE, SELECTOR, program)]
+            for program in ("envoy", "python3")
+        }
+    rounds: dict[str, list[Figures]] = {"without": [], "with": []}
+    try:
+        for before, name in zip(("", *ROUNDS), ROUNDS, strict=False):
+            if name != before:
+                _switch(bench, is_on=name == "with")
+            rounds[name].append(_measure(bench, "/", processes))
+    finally:
+        _switch(bench, is_on=True)
+    rounds["failing"] = [_measure(bench, FAILING, processes) for _ in range(2)]
+    rates = {name: mean(each["requests_per_s"] for each in found) for name, found in rounds.items()}
+    largest_mb = max(each["memory_mb"] for each in (*rounds["with"], *rounds["failing"]))
+    costs = {
+        "cost_percent": round(100 * (1 - rates["with"] / rates["without"]), 1),
+        "added_mb": round(largest_mb - rounds["without"][0]["memory_mb"], 1),
+    }
+    return {"record": {"rounds": rounds, **costs}}
+
+
+def describe(found: Figures) -> Iterator[tuple[str, str, str]]:
+    """Yield the rows of the table."""
+    for name, rounds in found["rounds"].items():
+        for each in rounds:
+            text = "{requests_per_s} answers/s, {memory_mb} MB; CPU of Envoys {envoy_s} s, of agents {agent_s} s"
+            yield f"record, {name}", text.format(**each), str(each["failed"])
+    yield "record, cost", "{cost_percent}% of the rate (aim: 5%), {added_mb} MB (aim: 10 MB)".format(**found), ""
+
+
+def _switch(bench: Bench, *, is_on: bool) -> None:
+    """Turn the record on or off. Then keep the proxies busy until they have replaced their connections."""
+    for dc in (bench.here, bench.there):
+        config = json.loads(json.loads(bench.kubectl(dc, "get", "configmap", PROXY, "-o", "json"))["data"][CONFIG_KEY])
+        config.pop("record", None)
+        patch = {"data": {CONFIG_KEY: json.dumps(config if is_on else config | {"record": False})}}
+        bench.kubectl(dc, "patch", "configmap", PROXY, "--type", "merge", "--patch", json.dumps(patch))
+    bench.route.saturate("/", CONNECTIONS, bench.there.name, 1 if bench.quick else RENEWAL_S)
+
+
+def _measure(bench: Bench, path: str, processes: Processes) -> Figures:
+    """Return the rate of good answers, the CPU times, and the memory of the largest Envoy plus the largest agent."""
+    before = {program: _read_cpu_s(pids) for program, pids in processes.items()}
+    load = bench.route.saturate(path, CONNECTIONS, bench.there.name, 1 if bench.quick else LOAD_S)
+    used = {program: round(_read_cpu_s(pids) - before[program], 2) for program, pids in processes.items()}
+    memory = sum(max(pod_processes.read_memory(pid)["resident"] for pid in pids) for pids in processes.values())
+    return {
+        "requests_per_s": round(load["requests_per_s"]),
+        "failed": sum(load["errors"].values()),
+        "envoy_s": used["envoy"],
+        "agent_s": used["python3"],
+        "memory_mb": round(memory / 1e6, 1),
+    }
+
+
+def _read_cpu_s(pids: Sequence[int]) -> float:
+    """Return the sum of the fields utime and stime in proc_pid_stat(5)."""
+    fields = (Path(f"/proc/{pid}/stat").read_text(encoding="latin-1").rpartition(")")[2].split() for pid in pids)
+    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
