@@ -176,11 +176,15 @@ def test_busy_port_keeps_rare_failures_and_joined_samples(mesh, application):
     port = mesh.expose("busy", "http", eks=application.port)
     quiet = mesh.expose("quiet", "http", eks=application.port)
 
-    def has_samples(path):
+    def send_many(path):
         with closing(HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as connection:
-            for _ in range(500):
+            for _ in range(40):
                 connection.request("GET", path)
                 connection.getresponse().read()
+
+    def has_samples(path):
+        with ThreadPoolExecutor(30) as pool:
+            list(pool.map(send_many, [path] * 30))
         entries = mesh.caller.read("/requests?since_s=1")["requests"]
         return any(each["weight"] > 1 and each["path"] == path and each["id"][0] != "0" for each in entries)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 from meshkit.services.expose.pod.record_entries import Outcome, Side, Stage
@@ -54,22 +55,19 @@ class Period(NamedTuple):
     ended: float
     results: Counter[Result]
     opened: int
+    datacenters: Collection[str]
+    """The datacenters that got requests and had no known problem at the period's end."""
 
 
 class PortHistory:
-    """The last minute of an imported port. Its outcomes start again when other datacenters get the requests."""
+    """The last minute of an imported port. Its outcomes cover only the datacenters that get requests now."""
 
     def __init__(self) -> None:
-        self._datacenters: Collection[str] = ()
-        self._changed_at = 0.0
         self._periods: Sequence[Period] = ()
 
-    def add(self, period: Period, datacenters: Collection[str]) -> None:
-        """Add a period, with the datacenters that get requests and have no known problem."""
-        if datacenters != self._datacenters:
-            self._datacenters = datacenters
-            self._changed_at = period.ended
-        self._periods = (period, *(each for each in self._periods if period.ended - each.ended < MAX_PERIOD_S))
+    def add(self, period: Period) -> None:
+        """Add the newest period."""
+        self._periods = (period, *(each for each in self._periods if period.ended - each.ended <= MAX_PERIOD_S))
 
     def has_problems(self) -> bool:
         """Return whether any request has failed or was slow. This is much quicker than ``summarize``."""
@@ -77,14 +75,16 @@ class PortHistory:
 
     def summarize(self) -> Outcomes:
         """Return the recent outcomes."""
-        used = {"", *self._datacenters} if self._datacenters else set()
+        current = set(self._periods[0].datacenters)
         recent = Counter[Result]()
         opened = 0
         period_s = 0.0
-        for period in self._periods:
-            has_enough = max(recent.total(), opened) >= MIN_REQUESTS and period_s >= MIN_PERIOD_S
-            if has_enough or period.ended <= self._changed_at:
+        for period, before in pairwise(self._periods):
+            if max(recent.total(), opened) >= MIN_REQUESTS and period_s >= MIN_PERIOD_S:
                 break
+            used = current.intersection(period.datacenters, before.datacenters)
+            if used:
+                used.add("")
             recent.update({each: count for each, count in period.results.items() if each.datacenter in used})
             opened += period.opened
             period_s += period.ended - period.began
@@ -132,8 +132,8 @@ class OutcomeTracker:
                 {each: count for each, count in results.get(key, Counter()).items() if each.side == "calling"}
             )
             opened = sum(increases[f"cluster.to.{key}.{name}.upstream_rq_total"] for name in datacenters)
-            period = Period(self._read_at, now, own, opened if port["protocol"] == "tcp" else 0)
-            self._histories[key].add(period, datacenters)
+            period = Period(self._read_at, now, own, opened if port["protocol"] == "tcp" else 0, datacenters)
+            self._histories[key].add(period)
         self._read_at = now
 
     def summarize(self) -> dict[str, Outcomes]:

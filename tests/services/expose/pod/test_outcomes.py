@@ -92,3 +92,10 @@ def test_failed_tcp_connections_are_compared_with_those_that_stay_open(opened, e
     port.counters = {f"cluster.to.{KEY}.eks.upstream_rq_total": opened}
     port.add(*[ERROR] * 3)
     assert port.is_failing == expected
+
+
+def test_flapping_state_keeps_the_failures_that_it_does_not_explain(port):
+    port.add(*[ERROR] * 5)
+    for port.datacenters in ([], ["eks"]):
+        port.add(ERROR)
+    assert port.tracker.summarize()[KEY]["failed"] == 5
