@@ -41,11 +41,10 @@ def read_pods(context: Context, requests: Iterable[RecordedRequest], namespaces:
     for each in requests:
         wanted[each.source].add(each.caller_address)
         wanted[each.destination].update((each.pod, each.destination_gateway))
-    searched = [*sorted(namespaces), context.federation.namespace]
     calls = {
-        name: partial(_find, context.kube[name], addresses - {""}, searched)
-        for name, addresses in wanted.items()
-        if name in context.kube
+        dc.name: partial(_find, context.kube[dc.name], wanted[dc.name] - {""}, [*sorted(namespaces), dc.namespace])
+        for dc in context.federation.datacenters
+        if dc.name in wanted
     }
     return call_all(calls, TIMEOUT_S)[0]
 
