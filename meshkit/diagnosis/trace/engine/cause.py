@@ -40,6 +40,7 @@ PAGE_NAMES = {
     "expose": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
     "restore": "meshkit expose create CLUSTER/NAMESPACE/SERVICE --as NAME",
     "removal": "meshkit expose delete NAME --to CLUSTER/NAMESPACE",
+    "requests": "meshkit traffic NAMESPACE/NAME --requests",
     "application": "service/SERVICE",
     "server_logs": f"{kubectl('CONTEXT', 'NAMESPACE')} {SERVER_LOGS}",
     "describe_pod": f"{kubectl('CONTEXT', 'NAMESPACE')} describe pod POD",

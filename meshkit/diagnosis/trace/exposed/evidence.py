@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cached_property
 from typing import Literal
 
 from meshkit.base.errors import MeshkitError
@@ -12,25 +13,32 @@ from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place
 from meshkit.base.model.nodes import LostNode
 from meshkit.base.model.problems import Hop
+from meshkit.base.model.shared_exposure import is_controller
 from meshkit.base.model.thresholds import SLOW_RESPONSE_S
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR, DataSource, Pod
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared
 from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import REFUSAL
-from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, ProxyStatus
+from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
 from meshkit.services.expose.pod.view import Json
 from meshkit.services.expose.proxy_status import NEEDS_JWT
+from meshkit.services.expose.requests.model import APPLICATION, OK, RecordedRequest
 
 CONNECTED = "connected"
 TIMED_OUT = "timed out"
 ROUND_TRIPS = 4
 """The round trips of a request on a new connection: one for TCP, two for TLS 1.2 and one for HTTP."""
+READING_GAP_S = 3.0
+"""The time by which a proxy's outcomes can be older than its record."""
 REQUEST = "request"
 NETWORK = "gateways and network"
-"""The names of the test request and of the trace between the mesh probes among the data sources."""
+HOP_TESTS = "test connections"
+RECORD = "recorded requests"
+"""The names of data sources. NETWORK stands for the trace between the mesh probes."""
 
 
 Obstacle = Literal["", "export", "operator", "namespace"]
@@ -187,6 +195,9 @@ class ExposedEvidence:
     """The answer to a second request after a slow one, with the times of its phases."""
     direct: Mapping[str, Json] = field(default_factory=dict)
     """The answer of each address of the application to a request from the destination's proxy."""
+    legs: Legs = ()
+    recorded: Sequence[RecordedRequest] | None = field(default=None, repr=False)
+    """The callers' requests on this path in the last minute."""
     unavailable: Mapping[DataSource, MeshkitError] = field(default_factory=dict)
 
     @property
@@ -222,6 +233,36 @@ class ExposedEvidence:
     def is_elsewhere(self) -> bool:
         """Whether only other datacenters get the caller's requests."""
         return bool(self.receivers) and self.path.server.datacenter not in self.receivers
+
+    @cached_property
+    def fault(self) -> Fault | None:
+        """The part at which the proxies' test connections fail."""
+        return locate(self.legs)
+
+    @cached_property
+    def outcomes(self) -> Outcomes:
+        """The callers' recent requests, in those calling proxies that have failed or slow ones."""
+        found = [each for page in self.source.pages.values() if (each := page.get("outcomes", {}).get(self.path.key))]
+        # A controller's polls fail at each start, and it reports lasting failures itself.
+        if self.is_elsewhere or is_controller(self.path.exposure):
+            found = []
+        return Outcomes(
+            requests=sum(each["requests"] for each in found),
+            failed=sum(each["failed"] for each in found),
+            unanswered=sum(each["unanswered"] for each in found),
+            slow=sum(each.get("slow", 0) for each in found),
+            period_s=max((each.get("period_s", 0) for each in found), default=0),
+        )
+
+    @property
+    def are_callers_failing(self) -> bool:
+        """Whether so many real requests fail that the path is broken."""
+        return is_failing(self.outcomes)
+
+    @cached_property
+    def recent_requests(self) -> list[RecordedRequest]:
+        """The recorded requests of the period of ``outcomes``."""
+        return [each for each in self.recorded or () if each.age_s <= self.outcomes["period_s"] + READING_GAP_S]
 
     @property
     def avoided(self) -> list[AvoidedPod]:
@@ -315,6 +356,16 @@ class ExposedEvidence:
         if not affected or not others:
             return ""
         pods = self.application.find_pods(affected)
+        if self._is_failure_elsewhere({get_name(pod) for pod in pods}):
+            return "; the callers' requests show that this affects several pods"
         text = f"; this affects {len(affected)} of {len(tested)} pods: {', '.join([*map(get_name, pods)] or affected)}"
         shared = describe_shared(pods, self.application.find_pods(others))
         return f"{text}; {shared}" if shared else text
+
+    def _is_failure_elsewhere(self, pods: Collection[str]) -> bool:
+        """Return whether other pods fail real requests too. One test for each pod then picks pods by chance."""
+        bad = [
+            each.pod for each in self.recent_requests if each.outcome != OK and each.stage == APPLICATION and each.pod
+        ]
+        others = sum(pod not in pods for pod in bad)
+        return bool(pods) and is_failing(Outcomes(requests=len(bad), failed=others, unanswered=0))

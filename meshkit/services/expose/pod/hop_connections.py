@@ -81,7 +81,8 @@ class _Loop:
     def _start(self, target: Target) -> None:
         connection = socket.socket()
         connection.setblocking(False)  # noqa: FBT003 - the method has no keyword
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, silent_pods.RESET)
+        if target.message:  # an application would log each reset
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, silent_pods.RESET)
         attempt = _Attempt(target, connection, self._now)
         self._selector.register(connection, selectors.EVENT_WRITE, attempt)
         try:

@@ -31,4 +31,5 @@ class HopsPage(TypedDict):
 
     proxies: dict[str, Series]
     gateways: dict[str, Series]
+    pods: dict[str, Series]
     back: dict[str, Series]

@@ -1,4 +1,4 @@
-"""Test each replica on a port's path. A proxy answers each connection, so no application notices the test."""
+"""Test each replica on a port's path. Applications get no request, and those with TCP ports get no connection."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ from meshkit.services.expose.pod.names import MESH_PORT
 from meshkit.services.expose.pod.view import VALID_PORTS, Address, View
 
 MAX_COUNT = 100
-MAX_CONNECTIONS = 1200
+MAX_CONNECTIONS = 2000
+MAX_PODS = 10
+FULLY_TESTED_PODS = 4
+"""More pods of an application share the connections of this many."""
+
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
 """Envoy answers with its settings, and counts no request (RFC 9113, section 3.4)."""
 
@@ -30,6 +34,7 @@ _RUNS = threading.Semaphore(2)
 def run(view: View, query: Mapping[str, str]) -> HopsPage:
     """Run the tests that the parameters ask for, or raise QueryError."""
     count = _parse_number(query.get("count", ""), range(1, MAX_COUNT + 1))
+    pods: dict[str, Target] = {}
     if query.get("side") == CALLING:
         port = next((each for each in view.imports if each["key"] == query.get("key")), None)
         datacenter = query.get("datacenter", "")
@@ -41,15 +46,18 @@ def run(view: View, query: Mapping[str, str]) -> HopsPage:
     else:
         hello = _create_hello(view.get_server_name(view.config["identity"], view.config["datacenter"]))
         entrance = (MESH_PORT, hello)
+        pods = _create_pod_targets(view, query.get("key", ""), count)
     proxies = _create_sibling_targets(view, *entrance, count)
     gateways = _parse_targets(query.get("gateways", ""), hello, count)
     back = _parse_targets(query.get("back", ""), b"", count)
-    targets = [*proxies.values(), *gateways.values(), *back.values()]
+    targets = [*proxies.values(), *gateways.values(), *pods.values(), *back.values()]
     if sum(each.count for each in targets) > MAX_CONNECTIONS:
         raise QueryError("too many connections")
     with _RUNS:
         hop_connections.run(targets)
-    return HopsPage(proxies=_get_series(proxies), gateways=_get_series(gateways), back=_get_series(back))
+    return HopsPage(
+        proxies=_get_series(proxies), gateways=_get_series(gateways), pods=_get_series(pods), back=_get_series(back)
+    )
 
 
 def _create_sibling_targets(view: View, port: int, message: bytes, count: int) -> dict[str, Target]:
@@ -60,6 +68,16 @@ def _create_sibling_targets(view: View, port: int, message: bytes, count: int) -
         f"{host}:{port}": Target([(host, port)], message, math.ceil(count * len(hosts) / len(others)))
         for host in others
     }
+
+
+def _create_pod_targets(view: View, key: str, count: int) -> dict[str, Target]:
+    """Return the first pods behind an HTTP port. Other servers can count empty connections as failed logins."""
+    export = next((each for each in view.exports if each["key"] == key), None)
+    if not export or export["protocol"] == "tcp" or export["host"]:
+        return {}
+    pods = view.find_endpoints(export)[:MAX_PODS]
+    share = math.ceil(count * FULLY_TESTED_PODS / max(len(pods), FULLY_TESTED_PODS))
+    return {f"{host}:{port}": Target([(host, port)], b"", share) for host, port in pods}
 
 
 def _is_own_address(host: str) -> bool:

@@ -10,6 +10,8 @@ from meshkit.diagnosis.trace.exposed.causes import (
     degradation,
     proxies,
     renewal,
+    replicas,
+    requests,
     route,
     symptoms,
 )
@@ -22,5 +24,7 @@ EXPOSURE_CAUSES: tuple[Cause[ExposedEvidence], ...] = (
     *access.CAUSES,
     *application.CAUSES,
     *degradation.CAUSES,
+    *replicas.CAUSES,
     *symptoms.CAUSES,
+    *requests.CAUSES,
 )

@@ -14,6 +14,7 @@ from meshkit.diagnosis.trace.exposed.causes.route import HEAL
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, TIMED_OUT, ExposedEvidence
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import NO_HOST, NO_KEYS, NO_PODS, READY, REFUSAL, REFUSED, SERVICE_LABEL
+from meshkit.services.expose.pod.view import Json
 
 RESET = "destination upstream_reset_before_response_started"
 READ_LOGS = f"read the application's log: {APPLICATION_LOGS}"
@@ -67,6 +68,18 @@ def _get_host_fix(failure: str) -> str:
 
 def _is_reset(evidence: ExposedEvidence, reason: str) -> bool:
     return not evidence.is_elsewhere and evidence.error.startswith(RESET) and reason in evidence.error
+
+
+def _has_some_failing_pods(evidence: ExposedEvidence) -> bool:
+    return evidence.succeeded and 0 < len(evidence.failed_directly) < len(evidence.direct)
+
+
+def _has_timed_out(answer: Json) -> bool:
+    return TIMED_OUT in answer["error"]
+
+
+def _has_closed(answer: Json) -> bool:
+    return not answer["status"] and not _has_timed_out(answer)
 
 
 def _describe_application(evidence: ExposedEvidence) -> str:
@@ -231,6 +244,8 @@ def _detect_closed(evidence: ExposedEvidence) -> Problems:
     if _is_reset(evidence, "connection_termination"):
         protocol = evidence.path.port.protocol
         yield _create_detection(evidence, f"closed the connection after a request with the protocol {protocol}")
+    elif _has_some_failing_pods(evidence) and any(map(_has_closed, evidence.failed_directly.values())):
+        yield _create_detection(evidence, "sent no valid response")
 
 
 @CAUSES.add(
@@ -248,6 +263,8 @@ def _detect_slow(evidence: ExposedEvidence) -> Problems:
     if evidence.answer and evidence.error == f"client {TIMED_OUT}" and is_open and is_request:
         text = f"accepts connections, but no response arrived within {evidence.answer['seconds']:.0f} s"
         yield _create_detection(evidence, text)
+    elif _has_some_failing_pods(evidence) and all(map(_has_timed_out, evidence.failed_directly.values())):
+        yield _create_detection(evidence, "accepts connections, but doesn't answer")
 
 
 @CAUSES.add(
@@ -262,9 +279,9 @@ def _detect_errors(evidence: ExposedEvidence) -> Problems:
     failed = evidence.failed_directly
     if answer and not evidence.error and not evidence.is_elsewhere and answer["status"] >= SERVER_ERROR:
         yield _create_detection(evidence, f"returned HTTP status {answer['status']}")
-    elif evidence.succeeded and 0 < len(failed) < len(evidence.direct):
-        status = max(each["status"] for each in failed.values())
-        yield _create_detection(evidence, f"returned HTTP status {status}" if status else "sent no valid response")
+    elif _has_some_failing_pods(evidence):
+        if status := max(each["status"] for each in failed.values()):
+            yield _create_detection(evidence, f"returned HTTP status {status}")
     elif (
         evidence.succeeded
         and len(evidence.receivers) > 1

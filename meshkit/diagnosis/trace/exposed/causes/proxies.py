@@ -224,7 +224,7 @@ def _detect_outdated(evidence: ExposedEvidence) -> Problems:
     "one of several gateways or proxies finishes no handshakes",
     symptom="new connections take longer, because the calling proxies must try another gateway or proxy",
     evidence="the destination's proxies answer polls, but some handshakes with them have failed in the last minute",
-    fix="replace the faulty gateway or proxy. Look for it with: meshkit check --deep",
+    fix="replace the faulty gateway or proxy. Find it with: {trace}",
     severity="warning",
 )
 def _detect_failing_handshakes(evidence: ExposedEvidence) -> Problems:

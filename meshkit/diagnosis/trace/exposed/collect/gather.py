@@ -11,10 +11,10 @@ from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.result import Diagnosis
-from meshkit.diagnosis.trace.exposed import egress
+from meshkit.diagnosis.trace.exposed import egress, legs
 from meshkit.diagnosis.trace.exposed.causes.route import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptoms import NO_RESPONSE
-from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces, requests
+from meshkit.diagnosis.trace.exposed.collect import applications, connections, hop_tests, namespaces, records, requests
 from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.collect.steps import STEP_S, Paths, add_error, add_results
 from meshkit.diagnosis.trace.exposed.collect.survey import (
@@ -23,7 +23,7 @@ from meshkit.diagnosis.trace.exposed.collect.survey import (
     read_gateways,
     read_proxies,
 )
-from meshkit.diagnosis.trace.exposed.evidence import NETWORK, REQUEST, ExposedEvidence, ExposedPath
+from meshkit.diagnosis.trace.exposed.evidence import HOP_TESTS, NETWORK, REQUEST, ExposedEvidence, ExposedPath
 from meshkit.diagnosis.trace.exposed.findings import find_causes
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, Evidence
@@ -35,11 +35,13 @@ from meshkit.services.expose.pod.names import READY, UNREACHABLE
 from meshkit.services.expose.pod.view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
+EXPLAIN_FAULTS = frozenset({"node_lost", "proxies_envoy_silent", "gateway_lacks_route"})
 
 
 def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request) -> Paths:
     """Read the proxies of paths with the same source, send a request to each port, and examine failures."""
     found = _check_workload(context, read_proxies(context, paths))
+    found = records.read(context, found, lambda each: each.path.is_exposed and bool(each.source.serving))
     found = _send_requests(context, found, request)
     if any(each.error.startswith(("client", "source")) for each in found):
         # The proxies may have noticed an outage only during the request.
@@ -50,7 +52,9 @@ def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request
     found = read_pods(context, found)
     found = _repeat_slow_requests(context, found, request)
     found = _call_pods(context, found, request)
-    return _trace_mesh(context, connect_to_applications(context, found))
+    found = connect_to_applications(context, found)
+    found = _test_hops(context, found)
+    return _trace_mesh(context, found)
 
 
 def _check_workload(context: Context, found: Paths) -> Paths:
@@ -171,6 +175,31 @@ def _connect_to_imports(context: Context, found: Paths) -> Paths:
     )
 
 
+def _test_hops(context: Context, found: Paths) -> Paths:
+    """Test the replicas on the path to each datacenter once, with the port that has the most failures."""
+    testable = sorted(filter(_can_test_hops, found), key=lambda each: (not each.succeeded, each.outcomes["failed"]))
+    chosen = {each.path.server: each for each in testable}
+
+    def store(evidence: ExposedEvidence, result: tuple[legs.Legs, hop_tests.Errors]) -> ExposedEvidence:
+        tested, errors = result
+        if evidence is not chosen[evidence.path.server]:
+            tested = [each for each in tested if each.entry != legs.Entry.APPLICATION]
+        return replace(evidence, legs=tested, unavailable={**evidence.unavailable, **errors})
+
+    calls = {place: partial(hop_tests.run, context, each) for place, each in chosen.items()}
+    return add_results(found, HOP_TESTS, calls, get_key=lambda path: path.server, store=store)
+
+
+def _can_test_hops(evidence: ExposedEvidence) -> bool:
+    """Return whether both ends have proxies, and no known fault would make their test connections fail."""
+    if not (evidence.path.is_exposed and evidence.source.serving and evidence.destination.serving):
+        return False
+    return not any(
+        each.code in EXPLAIN_FAULTS or (each.severity == "error" and each.hop != "service")
+        for each in find_causes(evidence)
+    )
+
+
 def _trace_mesh(context: Context, found: Paths) -> Paths:
     """Examine the gateways and the network with a trace between the mesh probes, whose path has the same hops."""
     paths = {each.path.server.datacenter: each.path for each in found if each.path.crosses and _needs_mesh_trace(each)}
@@ -181,6 +210,8 @@ def _trace_mesh(context: Context, found: Paths) -> Paths:
 
 def _needs_mesh_trace(evidence: ExposedEvidence) -> bool:
     """Return whether these hops can change the result. A request that succeeds doesn't rule out packet loss."""
+    if whole_path := legs.select(evidence.legs, legs.Entry.SOURCE_GATEWAY):
+        return legs.is_dead(whole_path)
     if evidence.succeeded and not evidence.is_elsewhere:
         return True
     findings = find_causes(evidence)
@@ -201,4 +232,6 @@ def _store_mesh_trace(evidence: ExposedEvidence, traced: tuple[Evidence, Diagnos
         here = evidence.path.caller.datacenter
         error = probed.find_error(API_SERVER, here) or probed.find_error(FORWARD, here)
         evidence = add_error(evidence, NETWORK, error or MeshkitError("the mesh probes opened no test connections"))
+    else:  # these findings say more about a dead path than its place
+        evidence = replace(evidence, legs=())
     return replace(evidence, mesh=diagnosis)

@@ -10,7 +10,7 @@ from itertools import product
 from meshkit.base.model.exposure import Exposure
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.exposed import summary
-from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces
+from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces, records
 from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.diagnosis.trace.exposed.collect.steps import CONCURRENT_CALLS, STEP_S, Paths, add_results
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
@@ -46,15 +46,20 @@ def read_paths(context: Context) -> Paths:
         for path in _list_paths(exposure)
         if {path.caller.datacenter, path.server.datacenter} <= known
     ]
-    return _read_avoided_pods(context, read_gateways(context, read_proxies(context, paths)))
+    found = read_gateways(context, read_proxies(context, paths))
+    return _read_applications(context, records.read(context, found, _has_bad_requests))
 
 
-def _read_avoided_pods(context: Context, found: Paths) -> Paths:
-    """Read the applications that have avoided pods. If that fails, the findings have addresses instead of names."""
+def _has_bad_requests(evidence: ExposedEvidence) -> bool:
+    return bool(evidence.outcomes["requests"])
+
+
+def _read_applications(context: Context, found: Paths) -> Paths:
+    """Read the applications with avoided pods or bad requests. If that fails, the fixes name no pod."""
     calls = {
         (each.path.server, each.path.key): partial(applications.read_application, context, each)
         for each in found
-        if each.avoided
+        if each.avoided or each.recorded
     }
     read, _ = call_all(calls, STEP_S, limit=CONCURRENT_CALLS)
     return [replace(each, application=read.get((each.path.server, each.path.key), each.application)) for each in found]

@@ -1,0 +1,146 @@
+"""Report the callers' own failed and slow requests, at the place that the proxies' record shows."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import replace
+
+from meshkit.base.kubernetes import get_name
+from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.base.model.thresholds import is_lossy
+from meshkit.diagnosis.trace.common.network import LATENCY
+from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
+from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
+from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, REQUESTS_FAILING, is_fault
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.services.expose.requests import model, shared_traits
+from meshkit.services.expose.requests.model import RecordedRequest, Stage
+
+MAX_SLOW = 0.03
+MIN_SLOW = 5
+"""A healthy path has fewer slow requests than this share or this number."""
+
+MIN_STAGE_SHARE = 0.6
+"""The share of the bad requests that must end at one stage to name it."""
+
+HOPS: dict[Stage, Hop] = {
+    model.CALLER: "lookup",
+    model.CALLING_PROXY: "source sidecar",
+    model.BETWEEN: "network",
+    model.SERVING_PROXY: "destination sidecar",
+    model.APPLICATION: "service",
+}
+PLACES: dict[Stage, str] = {
+    model.CALLER: "at the caller",
+    model.CALLING_PROXY: "in the calling proxies",
+    model.BETWEEN: "between the proxies",
+    model.SERVING_PROXY: "in the serving proxies",
+    model.APPLICATION: "in the application",
+}
+TRAIT_STAGES: dict[str, Stage] = {
+    "caller": model.CALLER,
+    "caller_node": model.CALLER,
+    "calling_proxy": model.CALLING_PROXY,
+    "serving_proxy": model.SERVING_PROXY,
+    "pod": model.APPLICATION,
+    "node": model.APPLICATION,
+}
+LIST_REQUESTS = "list the requests: {requests}"
+FIND_HOP = "find the broken hop: {trace}"
+
+CAUSES = Causes[ExposedEvidence]("service")
+
+
+def _find_failures(evidence: ExposedEvidence) -> Problems:
+    outcomes = evidence.outcomes
+    if is_lossy(outcomes["failed"], outcomes["requests"]):
+        result = "got no response" if outcomes["unanswered"] == outcomes["failed"] else "failed"
+        bad = [each for each in evidence.recent_requests if each.outcome in (model.FAILED, model.ABANDONED)]
+        severity: Severity = "suspected" if evidence.are_callers_failing else "warning"
+        yield replace(_explain(evidence, f"{_count(evidence, outcomes['failed'])} {result}", bad), severity=severity)
+
+
+def _find_delays(evidence: ExposedEvidence) -> Problems:
+    slow = evidence.outcomes["slow"]
+    if slow >= max(MIN_SLOW, MAX_SLOW * evidence.outcomes["requests"]) and not any(_find_failures(evidence)):
+        bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW]
+        yield replace(_explain(evidence, f"{_count(evidence, slow)} were slow", bad), severity="warning")
+
+
+def _count(evidence: ExposedEvidence, number: int) -> str:
+    path = evidence.path
+    unit = "connections" if path.port.protocol == "tcp" else "requests"
+    return f"{number} of the last {evidence.outcomes['requests']} {unit} from {path.origin} to {path.address}"
+
+
+def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest]) -> Problem:
+    """Return a problem with the place of the bad requests, and with what they share."""
+    traits = shared_traits.find(bad, [each for each in evidence.recent_requests if each.outcome == model.OK])
+    stage = _find_stage(bad)
+    if stage:
+        text += f" {PLACES[stage]}"
+    if common := shared_traits.describe_common(bad):
+        text += f" ({common})"
+    if traits:
+        text += f"; {traits[0].text}"
+        if stage not in (model.CALLER, model.BETWEEN):  # a kept connection ties a caller and its proxy to one gateway
+            stage = TRAIT_STAGES.get(traits[0].field, stage)
+    hop = "destination sidecar" if stage == model.BETWEEN and not evidence.path.crosses else HOPS.get(stage)
+    if traits and traits[0].value in map(get_name, evidence.application.pods):
+        fix = f"repair or delete the pod. First read its log: {APPLICATION_LOGS}"
+        return Problem(text, hop=hop, fix=fix, names={"application": traits[0].value})
+    is_placed = evidence.answer or stage in (model.CALLER, model.APPLICATION)
+    return Problem(text, hop=hop, fix="" if is_placed else FIND_HOP)
+
+
+def _find_stage(bad: Sequence[RecordedRequest]) -> Stage:
+    stages = Counter(each.stage for each in bad)
+    return next((stage for stage, number in stages.items() if number >= MIN_STAGE_SHARE * len(bad)), "")
+
+
+def _is_explained(evidence: ExposedEvidence, finding: Finding, other: Finding) -> bool:
+    return bool(evidence.fault) or other.code == LATENCY.code or is_fault(evidence, finding, other)
+
+
+@CAUSES.add(
+    CALLER_FAILING,
+    "requests fail or are slow because of their caller",
+    hop="lookup",
+    symptom="some calling pods get errors or wait, while the path works",
+    evidence="the bad requests come from one pod or node, or they arrive incomplete, late or malformed",
+    fix=f"check the caller's requests, its timeouts and its node's network. First {LIST_REQUESTS}",
+    severity="suspected",
+    rank=Rank.VAGUE,
+    explained_by=_is_explained,
+)
+def _detect_callers(evidence: ExposedEvidence) -> Problems:
+    return (each for each in (*_find_failures(evidence), *_find_delays(evidence)) if each.hop == "lookup")
+
+
+@CAUSES.add(
+    REQUESTS_FAILING,
+    "the recent requests of callers have failed",
+    symptom="callers get server errors or no responses, or their TCP connections close at once",
+    evidence="in the calling proxies, a fifth of the recent requests have failed; more than 1% is a warning",
+    fix=LIST_REQUESTS,
+    severity="suspected",
+    rank=Rank.VAGUE,
+    explained_by=_is_explained,
+)
+def _detect_failed_requests(evidence: ExposedEvidence) -> Problems:
+    return (each for each in _find_failures(evidence) if each.hop != "lookup")
+
+
+@CAUSES.add(
+    "requests_slow",
+    "the recent requests of callers are slow",
+    symptom="requests succeed, but take much longer than usual",
+    evidence="in the calling proxies, 3% of the recent requests were slow for their port",
+    fix=LIST_REQUESTS,
+    severity="warning",
+    rank=Rank.VAGUE,
+    explained_by=_is_explained,
+)
+def _detect_slow_requests(evidence: ExposedEvidence) -> Problems:
+    return (each for each in _find_delays(evidence) if each.hop != "lookup")

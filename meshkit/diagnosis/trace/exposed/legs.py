@@ -1,0 +1,197 @@
+"""Find the replica or the link at which the proxies' test connections fail.
+
+The connections enter the path at each hop, and a serving proxy answers most of them. So the innermost entry that
+shows faults is their place, and all entries before it only inherit them.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum, auto
+
+from meshkit.base.model.thresholds import is_lossy
+from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED
+
+SLOW = "were slow"
+DELAYS = frozenset({SLOW, RESENT})
+
+ENOUGH = 100
+"""The connections for each replica. They miss a fault that hits 5% of them in 1 of 170 traces."""
+
+CONTRAST = 5
+MIN_EXCESS = 6
+"""A replica stands out if it has this multiple of the best one's share of faults, and this many more faults."""
+
+
+class Entry(Enum):
+    """Where test connections enter the path."""
+
+    CALLING_PROXY = auto()
+    SOURCE_GATEWAY = auto()
+    LINK = auto()
+    """From the calling proxies to the public address of the destination's gateways."""
+    BALANCER = auto()
+    """To the same address from its own cluster."""
+    RETURN = auto()
+    """From the serving proxies to the public address of the source's gateways."""
+    DESTINATION_GATEWAY = auto()
+    SERVING_PROXY = auto()
+    APPLICATION = auto()
+
+
+@dataclass(frozen=True)
+class Leg:
+    """The connections of one round from the proxy ``origin`` to a pod or an address."""
+
+    entry: Entry
+    origin: str
+    target: str
+    sent: int
+    faults: Mapping[str, int] = field(default_factory=dict)
+    rtt_s: float = 0.0
+    round: int = 1
+
+    @property
+    def bad(self) -> int:
+        """The number of connections with any fault."""
+        return sum(self.faults.values())
+
+    @property
+    def failed(self) -> int:
+        """The number of connections that got no answer."""
+        return sum(number for fault, number in self.faults.items() if fault not in DELAYS)
+
+    @property
+    def own(self) -> int:
+        """The number of faults that no later hop can have caused."""
+        return sum(self.faults.get(fault, 0) for fault in (REFUSED, UNANSWERED, RESENT))
+
+
+Legs = Sequence[Leg]
+
+
+@dataclass(frozen=True)
+class Fault:
+    """A faulty part. Without ``replicas``, all of them are affected. ``spared`` are the legs of the other replicas."""
+
+    entry: Entry
+    legs: Legs
+    replicas: Sequence[str] = ()
+    spared: Legs = ()
+    is_outgoing: bool = False
+    """Whether the replicas opened the connections."""
+
+
+def select(legs: Iterable[Leg], entry: Entry) -> list[Leg]:
+    """Return the legs with one entry."""
+    return [each for each in legs if each.entry == entry]
+
+
+def count_sent(legs: Legs) -> int:
+    """Return the number of connections."""
+    return sum(each.sent for each in legs)
+
+
+def count_faults(legs: Legs) -> Counter[str]:
+    """Return how often each fault has occurred."""
+    return sum((Counter(each.faults) for each in legs), Counter())
+
+
+def is_dead(legs: Legs) -> bool:
+    """Return whether no connection got an answer."""
+    return bool(legs) and all(each.failed == each.sent for each in legs)
+
+
+def is_faulty(legs: Legs) -> bool:
+    """Return whether a target has faults in both rounds. A pod that ends, or one pause of a node, affects only one."""
+    groups = [legs, *_group(legs, lambda each: each.target).values()]
+    return any(
+        len({each.round for each in group if each.bad}) > 1 and is_lossy(count_faults(group).total(), count_sent(group))
+        for group in groups
+    )
+
+
+def keep_usable(legs: Legs) -> list[Leg]:
+    """Leave out the shortcuts that a firewall blocks, although the path of real requests works."""
+    whole_path = select(legs, Entry.SOURCE_GATEWAY)
+    if is_dead(whole_path):
+        return list(legs)
+    shortcuts = (Entry.LINK, Entry.BALANCER, Entry.RETURN, Entry.DESTINATION_GATEWAY)
+    blocked = {entry for entry in shortcuts if is_dead(select(legs, entry))}
+    return [each for each in legs if each.entry not in blocked]
+
+
+def locate(legs: Legs) -> Fault | None:
+    """Return the faulty part that explains the legs."""
+    return (
+        _find_origin(select(legs, Entry.DESTINATION_GATEWAY), Entry.SERVING_PROXY)
+        or _find_target(legs, Entry.SERVING_PROXY)
+        or _find_target(legs, Entry.DESTINATION_GATEWAY)
+        or _find_origin(select(legs, Entry.SOURCE_GATEWAY), Entry.CALLING_PROXY)
+        or _find_target(legs, Entry.CALLING_PROXY)
+        or _find_in_network(legs)
+        or _find_source_gateway(legs)
+        or _find_origin(select(legs, Entry.APPLICATION), Entry.SERVING_PROXY)
+        or _find_target(legs, Entry.APPLICATION)
+    )
+
+
+def _find_origin(legs: Legs, entry: Entry) -> Fault | None:
+    """Return the proxies whose connections fail, while their siblings' connections to the same targets work."""
+    if not is_faulty(legs):
+        return None
+    groups = _group(legs, lambda each: each.origin)
+    names = _find_outliers(groups, lambda each: each.bad) or _find_outliers(groups, lambda each: each.own)
+    if not names:
+        return None
+    spared = [each for each in legs if each.origin not in names]
+    return Fault(entry, [each for name in names for each in groups[name]], names, spared, is_outgoing=True)
+
+
+def _find_target(all_legs: Legs, entry: Entry) -> Fault | None:
+    legs = select(all_legs, entry)
+    if not is_faulty(legs):
+        return None
+    groups = _group(legs, lambda each: each.target)
+    names = _find_outliers(groups, lambda each: each.bad)
+    if not names:
+        return Fault(entry, legs)
+    spared = [each for each in legs if each.target not in names]
+    return Fault(entry, [each for name in names for each in groups[name]], names, spared)
+
+
+def _find_in_network(legs: Legs) -> Fault | None:
+    across = select(legs, Entry.LINK)
+    if not is_faulty(across):
+        return None
+    near = select(legs, Entry.BALANCER)
+    if is_faulty(near) and not is_faulty(select(legs, Entry.RETURN)):
+        return Fault(Entry.BALANCER, [*across, *near])
+    return Fault(Entry.LINK, across)
+
+
+def _find_source_gateway(legs: Legs) -> Fault | None:
+    """Return the source's gateways, unless they may only inherit the faults of a link without tests of its own."""
+    fault = _find_target(legs, Entry.SOURCE_GATEWAY)
+    if fault and not fault.replicas and not select(legs, Entry.LINK) and not any(each.own for each in fault.legs):
+        return Fault(Entry.LINK, fault.legs)
+    return fault
+
+
+def _find_outliers(groups: Mapping[str, Legs], count: Callable[[Leg], int]) -> list[str]:
+    shares = {name: sum(map(count, legs)) / count_sent(legs) for name, legs in groups.items()}
+    best = min(shares.values())
+    return [
+        name
+        for name, share in sorted(shares.items())
+        if (share - CONTRAST * best) * count_sent(groups[name]) >= MIN_EXCESS
+    ]
+
+
+def _group(legs: Legs, get_name: Callable[[Leg], str]) -> dict[str, list[Leg]]:
+    groups: dict[str, list[Leg]] = {}
+    for each in legs:
+        groups.setdefault(get_name(each), []).append(each)
+    return groups
