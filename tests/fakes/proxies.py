@@ -20,6 +20,7 @@ class FakeProxies:
         self._world = world
         self.states, self.refusals, self.status = {}, {}, {}
         self.pages = {
+            "/hops": {"proxies": {}, "gateways": {}, "pods": {}, "back": {}},
             "/pods": {},
             "/request": {"status": 200, "error": "", "seconds": 0.07},
             "/requests": {"complete_s": 60, "requests": []},

@@ -24,6 +24,7 @@ MIN_REQUESTS = 60
 
 
 def list_hops(evidence: ExposedEvidence, cause: Finding | None, *, works: bool) -> Iterator[HopResult]:
+    """Return the result of each hop, in the order of a request."""
     results = []
     for hop in PATH:
         if evidence.path.crosses or hop not in GATEWAY_HOPS:
@@ -123,6 +124,7 @@ def _weigh_requests(evidence: ExposedEvidence) -> HopVerdict:
 
 
 def describe_answer(evidence: ExposedEvidence) -> str:
+    """Return how the test request has ended."""
     is_tcp = evidence.path.port.protocol == "tcp"
     if evidence.error:
         return evidence.error

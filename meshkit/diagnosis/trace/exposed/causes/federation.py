@@ -17,8 +17,8 @@ ONLY_PROBES = frozenset({"gateway_unknown_service", "sni_unknown", "gateway_wron
 """Causes at the gateways that can break the path between the mesh probes without affecting exposures."""
 
 
-WHOLE_MESH = frozenset({"root_expired", "trust_domain_differs"})
-"""Causes at the mesh probes' sidecars that affect all proxies."""
+WHOLE_MESH = frozenset({"root_expired", "trust_domain_differs", "consul_volume_full"})
+"""Causes outside the gateways that affect all proxies."""
 
 
 CAUSES = Causes[ExposedEvidence](CONTROL_PLANE)

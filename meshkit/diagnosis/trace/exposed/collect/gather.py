@@ -35,7 +35,7 @@ from meshkit.services.expose.pod.names import READY, UNREACHABLE
 from meshkit.services.expose.pod.view import Json
 
 NEED_MESH_TRACE = frozenset({NO_RESPONSE, "gateway_lacks_route", "proxies_connection_closed"})
-EXPLAIN_FAULTS = frozenset({"node_lost", "proxies_envoy_silent", "gateway_lacks_route"})
+EXPLAIN_FAULTS = frozenset({"node_lost", "proxies_envoy_silent", "proxies_memory_limit", "gateway_lacks_route"})
 
 
 def trace_ports(context: Context, paths: Sequence[ExposedPath], request: Request) -> Paths:
