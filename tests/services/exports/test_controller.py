@@ -112,7 +112,13 @@ def test_estimate_covers_configuration_and_state(length, count, members):
     pods = {f"{name}-{number}": False for number in range(members)}
     kind = documents.HEADLESS if pods else documents.CLUSTER_SET_IP
     entry = Entry(
-        clusters[0], name, name, "2030-01-01T00:00:00Z", kind, [Port(name, 65535, target=65535)], members=pods
+        clusters[0],
+        name,
+        name,
+        "2030-01-01T00:00:00Z",
+        kind,
+        [Port(name, 65535, target=65535, app_protocol="http")],
+        members=pods,
     )
 
     def measure(entries):

@@ -15,8 +15,7 @@ from http import HTTPStatus
 
 from meshkit.base.pod.errors import StatusError
 from meshkit.base.pod.server import Page, create_json_page, create_text_page
-from meshkit.base.protocols.catalog import GREETING_PORTS
-from meshkit.services.expose.pod import connection_series, timed_calls
+from meshkit.services.expose.pod import timed_calls
 from meshkit.services.expose.pod.names import DRAINED
 from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.trial_requests import format_request
@@ -31,17 +30,15 @@ ENTRANCES = "entrances"
 
 CONNECT = "connect"
 CALL = "call"
-SERIES = "series"
-"""The values of ``test``: one connection, a request for ``path`` or a wait for a greeting, or ``count`` connections."""
+"""The values of ``test``: a connection, or a request for ``path``. On TCP ports, a call waits for a greeting."""
 
 UNKNOWN_PORT = HTTPStatus.CONFLICT
 """Status 404 means that a proxy lacks the whole page."""
 
 MAX_ADDRESSES = 10
 MAX_PAGES = 16
-MAX_SERIES = 4
 QUEUE_S = 5.0
-"""How many pages with single tests and with series run at the same time, and how long another one waits."""
+"""How many pages run at the same time, and how long another one waits."""
 
 HTTP_LISTEN_S = 0.05
 """The wait for a greeting on a port whose server should send none."""
@@ -58,19 +55,17 @@ class DirectTester:
     def __init__(self, state: SharedState) -> None:
         self._state = state
         self._pages = threading.BoundedSemaphore(MAX_PAGES)
-        self._series = threading.BoundedSemaphore(MAX_SERIES)
 
     def __call__(self, query: Query) -> Page:
         """Run the tests, or return the reason for a refusal as text."""
-        slots = self._series if query.get("test") == SERIES else self._pages
-        if not slots.acquire(timeout=QUEUE_S):
+        if not self._pages.acquire(timeout=QUEUE_S):
             return create_text_page("too many other tests are in progress", HTTPStatus.TOO_MANY_REQUESTS)
         try:
             return create_json_page(_run(self._state.get().view, query))
         except StatusError as error:
             return create_text_page(str(error), error.status)
         finally:
-            slots.release()
+            self._pages.release()
 
 
 def list_addresses(view: View, export: Export) -> list[str]:
@@ -100,11 +95,6 @@ def _list_entrances(view: View, port: Import) -> list[str]:
 
 def _test_export(view: View, export: Export, query: Query) -> Json:
     addresses = list_addresses(view, export)
-    if query.get("test") == SERIES:
-        # MySQL, for example, blocks a host after 100 connections without a login.
-        if export["protocol"] == "tcp" or export["host"] or export["port"] in GREETING_PORTS:
-            raise StatusError("only the pods of HTTP ports get a series of connections", HTTPStatus.FORBIDDEN)
-        return dict(connection_series.run(addresses, _parse_count(query.get("count", ""))))
     if query.get("test") == CALL and (refusal := _find_refusal(view, export)):
         raise StatusError(refusal, HTTPStatus.FORBIDDEN)
     return _test_each(_choose_test(export, export.get("hostname", export["name"]), query), addresses)
@@ -121,12 +111,6 @@ def _find_refusal(view: View, export: Export) -> str:
     if export["protocol"] not in ("http", "tcp"):
         return "the pods of this port expect HTTP/2"
     return ""
-
-
-def _parse_count(text: str) -> int:
-    if not re.fullmatch(r"[0-9]{1,3}", text) or not 1 <= int(text) <= connection_series.MAX_COUNT:
-        raise StatusError(f"count must be from 1 to {connection_series.MAX_COUNT}", HTTPStatus.BAD_REQUEST)
-    return int(text)
 
 
 def _choose_test(port: Import | Export, hostname: str, query: Query) -> Callable[[str], Json]:

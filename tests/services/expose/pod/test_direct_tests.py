@@ -100,14 +100,6 @@ def test_old_proxies_and_headers_use_exec(cluster, monkeypatch, old_pods, header
     assert requests.send(cluster, cluster.side, WORKING.path, requests.Request("/", headers), [cluster.good]) == "exec"
 
 
-def test_series_has_result_or_error_of_each_proxy(cluster):
-    cluster.old_pods = ["one"]
-    found, errors = connections.connect_repeatedly(cluster, cluster.side, KEY, 3)
-    assert found["two"][cluster.bad] == {"attempts": 3, "failures": {"refused": 3}, "times_s": []}
-    assert len(found["two"][cluster.good]["times_s"]) == 3
-    assert "too old" in str(errors["one"])
-
-
 @pytest.mark.parametrize(
     ("export", "query", "status"),
     [
@@ -115,10 +107,6 @@ def test_series_has_result_or_error_of_each_proxy(cluster):
         ({"name": "drained"}, {}, 403),
         ({"callers": {"denied": "aks"}}, {}, 403),
         ({"protocol": "grpc"}, {}, 403),
-        ({"protocol": "tcp"}, {"test": "series", "count": "2"}, 403),
-        ({"port": 3306}, {"test": "series", "count": "2"}, 403),
-        ({}, {"test": "series", "count": "61"}, 400),
-        ({}, {"test": "series", "count": "²"}, 400),
         ({}, {"path": "/ HTTP/1.1\r\n\r\nDELETE /"}, 400),
         ({}, {"path": "/\n"}, 400),
         ({}, {"path": "http://localhost/"}, 400),

@@ -11,12 +11,11 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.process.repeats import repeated
-from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, Proxies
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose.pod import direct_tests
-from meshkit.services.expose.pod.connection_series import MAX_COUNT, Series
 from meshkit.services.expose.pod.names import AGENT_PORT, REFUSAL
 from meshkit.services.expose.pod.view import Json, View
 from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES
@@ -55,17 +54,6 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
         results = _connect_by_exec(context, side, {address for each in addresses.values() for address in each})
         return {key: {address: results[address] for address in each} for key, each in addresses.items()}
     return {key: _describe(page) for key, page in zip(served, pages, strict=True)}
-
-
-def connect_repeatedly(
-    context: Context, side: Proxies, key: str, count: int = MAX_COUNT
-) -> tuple[dict[str, dict[str, Series]], dict[str, MeshkitError]]:
-    """Open ``count`` connections from each ready proxy to each of the first ready pods of an HTTP port.
-
-    Return the results by proxy and ``HOST:PORT``, and the errors by proxy. Proxies refuse TCP ports and outside hosts.
-    """
-    read = partial(read_tests, context, side, key=key, test=direct_tests.SERIES, count=str(count))
-    return call_all({pod: partial(read, pod) for pod in side.ready}, CONNECT_S)
 
 
 def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
