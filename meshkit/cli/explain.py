@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import difflib
+import re
+from collections.abc import Collection
 from typing import Annotated
 
 import typer
@@ -11,6 +13,7 @@ from meshkit.base.errors import PAGES, UsageError
 from meshkit.cli import completion, console
 from meshkit.cli.command import App
 
+MAX_SUGGESTIONS = 3
 app = App()
 
 
@@ -37,12 +40,23 @@ def explain(
         console.print_table(("code", "meaning"), sorted((code, meaning) for code, (meaning, _) in pages.items()))
         return
     pages = {code: (text, f"{code}: a probe failed: {text}") for code, text in REASONS.items() if code != OK} | pages
-    for code in codes:
-        if code not in pages:
-            near = difflib.get_close_matches(code, pages, 1)
-            hint = f"use {near[0]}" if near else "list all codes: meshkit explain"
-            raise UsageError(f"unknown code {code}", hint=hint)
-    typer.echo("\n\n".join(pages[code][1] for code in codes))
+    typer.echo("\n\n".join(pages[_find_code(text, pages)][1] for text in codes))
+
+
+def _find_code(text: str, known: Collection[str]) -> str:
+    """Return a code regardless of its case and separators, or raise UsageError with the most similar codes."""
+    codes = {_simplify(code): code for code in known}
+    wanted = _simplify(text)
+    if wanted in codes:
+        return codes[wanted]
+    containing = sorted((each for each in codes if wanted and wanted in each), key=len)
+    near = containing[:MAX_SUGGESTIONS] or difflib.get_close_matches(wanted, codes, 1)
+    hint = f"use {' or '.join(codes[each] for each in near)}" if near else "list all codes: meshkit explain"
+    raise UsageError(f"unknown code {text}", hint=hint)
+
+
+def _simplify(code: str) -> str:
+    return re.sub(r"[\W_]", "", code.lower())
 
 
 def _find_pages() -> dict[str, tuple[str, str]]:
