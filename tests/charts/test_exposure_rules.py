@@ -72,6 +72,7 @@ CASES = {
         scrape() + scrape({"web": {"eks": to(UNREACHABLE)}}, is_withdrawn=True),
         ["MeshProxyWithdrawn"],
     ),
+    "failing handshakes": (scrape(failing_handshakes=["eks"]), ["MeshProxyHandshakesFailing"]),
     "no proxies": ("", ["MeshExposureProxiesAbsent"]),
     "one member": (scrape({"a.web": {"eks": to(NO_PODS)}, "b.web": {"eks": to()}}), ["MeshExposureMemberDown"]),
     "all members": (scrape({"a.web": {"eks": to(NO_PODS)}}), ["MeshExposureDown", "MeshExposureMemberDown"]),

@@ -124,6 +124,13 @@ groups:
         annotations:
           summary: "a proxy of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} has withdrawn from new calls"
           description: "The other proxies carry its load. Show the pod, the reason and the fix: meshkit status"
+      - alert: MeshProxyHandshakesFailing
+        expr: max by (src_cluster, src_namespace, dst_cluster) (meshkit_proxy_handshakes_failing)
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "some handshakes from the proxies of {{ $labels.src_cluster }}/{{ $labels.src_namespace }} to {{ $labels.dst_cluster }} fail"
+          description: "One of several gateways or proxies fails, so new connections need more attempts. Show the fix: meshkit status"
       - alert: MeshProxyLimitReached
         expr: max by (src_cluster, src_namespace, limit) (meshkit_proxy_limit_reached)
         for: @down@

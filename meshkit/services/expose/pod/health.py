@@ -46,6 +46,7 @@ GAUGES = {
     "meshkit_export_problem": "1 while a ServiceExport is refused, has a conflict, or can't be imported.",
     "meshkit_traffic_state": "1 for the state of the port in the serving cluster.",
     "meshkit_proxy_withdrawn": "1 while the proxy is unready, because it fails where a sibling works.",
+    "meshkit_proxy_handshakes_failing": "1 while some handshakes with a cluster fail, although its proxies respond.",
     "meshkit_proxy_task_failing": "1 while a task of the proxy's agent fails.",
     "meshkit_proxy_problem": "1 for each cause of the failing tasks. The reason is a code for meshkit explain.",
     "meshkit_proxy_limit_reached": "1 if the proxy has refused connections or requests at a limit in the last minute.",
@@ -143,6 +144,8 @@ def _describe_proxy(view: View, status: ProxyStatus | None) -> Iterator[Point]:
             yield "meshkit_proxy_problem", (("reason", reason),), 1
         for limit in status["reached_limits"]:
             yield "meshkit_proxy_limit_reached", (("limit", limit),), 1
+        for name in status.get("failing_handshakes", ()):
+            yield "meshkit_proxy_handshakes_failing", (("dst_cluster", name),), 1
     for name, key in (("before", "ValidAfter"), ("after", "ValidBefore")):
         if text := view.leaf.get(key):
             time = datetime.fromisoformat(text).timestamp()
