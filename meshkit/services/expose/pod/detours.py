@@ -58,7 +58,7 @@ class DetourPlanner:
         is_searching = 0 < report.get_silence_s() < RECONNECT_S and self._detour.status_renewals % LONG_EVERY != 0
         status_timeout_s = self._detour.status_timeout_s or needed_s
         self._detour = replace(self._detour, status_timeout_s=status_timeout_s if report.loss or is_searching else 0.0)
-        return self._detour
+        return replace(self._detour, is_distant=report.is_distant)
 
     def _follow_loss(self, gateways: tuple[Address, ...], report: PeerReport) -> None:
         if not gateways and not report.loss:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from meshkit.services.expose.pod import envoy_tracing
 from meshkit.services.expose.pod.envoy_applications import create_application_cluster
 from meshkit.services.expose.pod.envoy_cluster_parts import (
     NO_LIMITS,
@@ -20,7 +21,7 @@ from meshkit.services.expose.pod.envoy_cluster_parts import (
 from meshkit.services.expose.pod.envoy_http import PINGS, create_http2, create_upstream_options, get_http2
 from meshkit.services.expose.pod.envoy_parts import TLS, create_extension, create_tls, list_alpn
 from meshkit.services.expose.pod.envoy_serving import find_inner_listeners
-from meshkit.services.expose.pod.names import LOCAL_PORT, OVERFLOW_PORT, TUNNEL_PORT, WIRE
+from meshkit.services.expose.pod.names import LOCAL_PORT, OVERFLOW_PORT, PATIENT, TUNNEL_PORT, WIRE
 from meshkit.services.expose.pod.routing import Routings
 from meshkit.services.expose.pod.view import Address, Detour, Import, Json, View
 
@@ -31,6 +32,9 @@ RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}
 WAN_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "1.5s"}}
 LOCAL_PINGS = {"connection_keepalive": {"interval": "1s", "timeout": "10s"}}
 """Pings that end a broken connection to a peer soon, so that the agent's next request uses a new one."""
+
+DISTANT_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "7s"}}
+"""Envoy times the first ping while it still connects, so that ping's answer takes three round trips."""
 
 TUNNEL_HTTP2 = create_http2(4 << 20) | PINGS
 """A tunnel loses the data that waits for its window when the server closes, so the window stays as it was."""
@@ -68,8 +72,10 @@ def has_wire(view: View, port: Import, identity: str) -> bool:
 def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
     """Yield all clusters."""
     yield create_cluster("tunnel", [("127.0.0.1", TUNNEL_PORT)]) | create_upstream_options(TUNNEL_HTTP2, {})
+    yield from envoy_tracing.create_clusters(view)
     for identity in view.peers:
         yield _create_peer_cluster(view, identity)
+        yield _create_patient_cluster(view, identity)
     for port in view.imports:
         if port["overflow"]:
             cluster = create_cluster(f"overflow.{port['key']}", [("127.0.0.1", OVERFLOW_PORT)])
@@ -88,13 +94,20 @@ def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
 def _create_peer_cluster(view: View, identity: str) -> Json:
     detour = view.get_detour(identity)
     is_local = view.peers[identity]["datacenter"] == view.config["datacenter"]
-    http2 = create_http2(view.limits["window_bytes"]) | (LOCAL_PINGS if is_local else WAN_PINGS)
+    remote_pings = DISTANT_PINGS if detour.is_distant else WAN_PINGS
+    http2 = create_http2(view.limits["window_bytes"]) | (LOCAL_PINGS if is_local else remote_pings)
     cluster = _create_mesh_cluster(view, f"peer.{identity}", identity)
     if detour.status_timeout_s:
         http2 |= {"max_concurrent_streams": 1}
         cluster |= PARALLEL_ATTEMPTS
     own = Detour(gateways=detour.gateways, connect_timeout_s=detour.status_timeout_s)
     return _renew(_follow(cluster | create_upstream_options(http2, RENEWAL), own), detour.status_renewals)
+
+
+def _create_patient_cluster(view: View, identity: str) -> Json:
+    """Return a cluster without pings or short timeouts. Each ``PatientPoll`` gets a new connection."""
+    options = create_upstream_options(create_http2(view.limits["window_bytes"]), {"max_requests_per_connection": 2})
+    return _create_mesh_cluster(view, f"{PATIENT}.{identity}", identity) | options
 
 
 def _create_import_clusters(view: View, port: Import, datacenter: str) -> Iterator[Json]:

@@ -16,7 +16,15 @@ from meshkit.services.expose.pod.envoy_cluster_parts import USUAL_ATTEMPTS, Atte
 from meshkit.services.expose.pod.envoy_clusters import RESPONSIVE_ATTEMPTS, SHORT_ATTEMPTS, get_calling_attempts
 from meshkit.services.expose.pod.envoy_http import CLIENT_HEADER, CLOSE, KEPT, NO_RETRY_HEADER, PREFIX
 from meshkit.services.expose.pod.envoy_parts import TYPES, create_header, typed
-from meshkit.services.expose.pod.names import DIRECT_HEADER, FAILURE, LOSS_HEADER, SERVICE_HEADER, STATUS, UNTESTED
+from meshkit.services.expose.pod.names import (
+    DIRECT_HEADER,
+    FAILURE,
+    LOSS_HEADER,
+    PATIENT,
+    SERVICE_HEADER,
+    STATUS,
+    UNTESTED,
+)
 from meshkit.services.expose.pod.routing import Routing, Routings
 from meshkit.services.expose.pod.view import Export, Import, Json, View, has_affinity
 
@@ -44,6 +52,7 @@ def create_source_routes(view: View, routings: Routings) -> Json:
     routes = _create_upgrade_refusals()
     routes += [route for each in view.imports for route in _create_import_routes(view, each, routings[each["key"]])]
     routes += [_create_peer_route(view, identity) for identity in view.peers]
+    routes += map(_create_patient_route, view.peers)
     routes.append(_create_last_route())
     counts_attempts = any(each["overflow"] for each in view.imports)
     return _create_table(
@@ -84,6 +93,14 @@ def _create_peer_route(view: View, identity: str) -> Json:
     return {
         "match": _match(f"{STATUS}/{identity}"),
         "route": _create_action(attempts) | {"cluster": f"peer.{identity}"},
+        "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
+    }
+
+
+def _create_patient_route(identity: str) -> Json:
+    return {
+        "match": _match(f"{PATIENT}/{identity}"),
+        "route": {"cluster": f"{PATIENT}.{identity}"},
         "request_headers_to_add": [create_header(SERVICE_HEADER, STATUS)],
     }
 

@@ -76,6 +76,9 @@ IMPORT_LABEL = "meshkit.dev/import"
 STATUS = "status"
 """The route at which a proxy reports the states of its exports to other proxies."""
 
+PATIENT = "patient"
+"""The prefix of the routes and clusters through which an agent finds out whether a silent peer is only slow."""
+
 WIRE = "wire"
 """The prefix of the listeners within Envoy that pass an HTTP cluster's encrypted bytes to a TCP cluster."""
 

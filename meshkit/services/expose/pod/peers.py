@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import math
 import statistics
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import NamedTuple
@@ -21,6 +23,7 @@ from meshkit.services.expose.pod.names import (
     ERROR_HEADER,
     FAILURE,
     LOSS_HEADER,
+    PATIENT,
     READY,
     SERVICE_HEADER,
     STATUS,
@@ -36,6 +39,16 @@ USED_POLL_S = 0.25
 SPARE_POLL_S = 1.0
 TIMEOUT_S = 1.0
 """The time that a peer has to respond, in addition to the three round trips of a new connection."""
+
+RECENT_POLLS = 3
+"""The shortest of these round trips sets the deadline. So it follows a slower link, but not a single late response."""
+
+PATIENT_S = 8.0
+"""The deadline of the requests that find out whether a silent peer is only slow."""
+
+DISTANT_S = 0.4
+NEAR_S = 0.3
+"""The round trips at which a peer becomes distant, and near again. Each change replaces the agent's connection."""
 
 USUAL_POLLS = 5
 RECONNECT_S = 8.0
@@ -71,6 +84,8 @@ class PeerReport:
     timeouts: int = 0
     """The number of timeouts after which a new connection may help."""
     silent_since: float | None = None
+    is_distant: bool = False
+    """Whether a new connection may need more time than the usual pings allow."""
 
     def needs_decision(self, before: PeerReport) -> bool:
         """Return whether more has changed than the values that vary with each poll."""
@@ -95,24 +110,52 @@ class PeerReport:
         return 0.0 if self.silent_since is None else time.monotonic() - self.silent_since
 
 
+class PatientPoll(threading.Thread):
+    """Measures a silent peer's round trip next to the usual polls, which a longer deadline would delay."""
+
+    def __init__(self, identity: str) -> None:
+        super().__init__(name="patient-poll", daemon=True)
+        self._headers = {SERVICE_HEADER: f"{PATIENT}/{identity}"}
+        self.rtt_s: float | None = None
+
+    def run(self) -> None:
+        """Set ``rtt_s`` if the peer responds twice. One request may include handshakes or an outage."""
+        with closing(_create_connection()) as connection, suppress(RequestError):
+            if (first := self._measure(connection)) and (second := self._measure(connection)):
+                self.rtt_s = min(first, second)
+
+    def _measure(self, connection: client.Connection) -> float | None:
+        began = time.monotonic()
+        response = connection.request("/", headers=self._headers, timeout_s=PATIENT_S)
+        return None if response.headers.get(ERROR_HEADER, "").startswith("source") else time.monotonic() - began
+
+
+def _create_connection() -> client.Connection:
+    return client.Connection(f"http://127.0.0.1:{TUNNEL_PORT}")
+
+
 class PeerWatcher:
     """Polls one other proxy. Requests take the same path as those of applications."""
 
     def __init__(self, identity: str) -> None:
+        self._identity = identity
         self._report = PeerReport()
         self._headers = {SERVICE_HEADER: f"{STATUS}/{identity}"}
         self._times: deque[float] = deque(maxlen=40)
         self._usable_at = 0.0
-        self._connection = client.Connection(f"http://127.0.0.1:{TUNNEL_PORT}")
+        self._recent: deque[float] = deque(maxlen=RECENT_POLLS)
+        self._patient: PatientPoll | None = None
+        self._connection = _create_connection()
 
     def poll(self) -> PeerReport:
         """Request the states once. Repeat a request that fails at once, because one of several pods may have ended."""
+        self._follow_patient_poll()
         began = time.monotonic()
-        deadline = began + TIMEOUT_S + 3 * (self._report.rtt_s or TIMEOUT_S / 3)
+        deadline = began + TIMEOUT_S + 3 * min(self._recent, default=TIMEOUT_S / 3)
         reason = self._request(deadline)
         if reason and time.monotonic() < deadline:
             reason = self._request(deadline)
-        report = replace(self._report, polls=self._report.polls + 1)
+        report = replace(self._report, polls=self._report.polls + 1, is_distant=self._is_distant())
         if reason == TIMEOUT:
             report = self._add_timeout(report, began)
         elif not reason or reason.startswith("destination"):
@@ -128,6 +171,26 @@ class PeerWatcher:
     def close(self) -> None:
         """Close the connection to Envoy."""
         self._connection.close()
+
+    def _is_distant(self) -> bool:
+        if len(self._recent) < RECENT_POLLS:  # the first poll includes handshakes
+            return False
+        return min(self._recent) > (NEAR_S if self._report.is_distant else DISTANT_S)
+
+    def _follow_patient_poll(self) -> None:
+        """Adopt the round trip of a peer that responds only after the deadline."""
+        if self._patient and self._patient.is_alive():
+            return
+        rtt_s = self._patient.rtt_s if self._patient else None
+        self._patient = None
+        if self._report.get_silence_s() < RECONNECT_S:  # until then, a lost node is more likely
+            return
+        if rtt_s is None:
+            self._patient = PatientPoll(self._identity)
+            self._patient.start()
+        else:
+            self._recent.extend([rtt_s] * RECENT_POLLS)
+            self._times = deque([rtt_s], maxlen=self._times.maxlen)
 
     def _add_timeout(self, report: PeerReport, began: float) -> PeerReport:
         report = replace(report, silent_since=report.silent_since or began)
@@ -149,6 +212,7 @@ class PeerWatcher:
         except (ValueError, TypeError) as error:
             return type(error).__name__
         self._times.append(time.monotonic() - began)
+        self._recent.append(self._times[-1])
         self._report = replace(
             self._report,
             loss=response.headers.get(LOSS_HEADER, ""),

@@ -109,6 +109,8 @@ class Detour:
     renewals: int = 0
     status_renewals: int = 0
     """Each change moves new HTTP requests, or those of the agent, to new connections."""
+    is_distant: bool = False
+    """Whether the pings of the agent's connection get more time."""
 
     @property
     def is_active(self) -> bool:
