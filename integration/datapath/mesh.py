@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from datapath.sockets import WAIT_S
 
+from meshkit.base.config import proxy_settings
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.lab import toolchain
@@ -225,6 +226,7 @@ class Mesh(ExitStack):
         self.exposures = {}
         self.limits = DEFAULT_LIMITS | limits
         self.access_log = ""
+        self.proxy_settings = []
         self.rules = {"drained": {}, "weights": {}}
         self.intentions = [("*", "allow")]
         self.has_old_pods = False
@@ -348,6 +350,7 @@ class Mesh(ExitStack):
     def _create_config(self, place):
         datacenters = {each.datacenter: Datacenter(each.datacenter, each.datacenter) for each in self._places}
         settings = ProxySettings(place.datacenter, place.namespace, access_log=self.access_log)
+        settings = proxy_settings.update(settings, self.proxy_settings)
         exposures = tuple(self.exposures.values())
         federation = Federation("test", tuple(datacenters.values()), exposures=exposures, proxies=(settings,))
         config = proxy_config.create_config(federation, datacenters[place.datacenter], place)

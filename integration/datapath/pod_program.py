@@ -71,6 +71,8 @@ def main():
             fields["gateway_pods"] = tuple(map(tuple, fields["gateway_pods"]))
         if "siblings" in fields:
             set_siblings(fields.pop("siblings"))
+        if "collector_cluster" in fields:
+            import_module(f"{PACKAGE}.envoy_tracing").CLUSTER_SETTINGS.update(fields.pop("collector_cluster"))
         update_view(server.agent, fields)
 
 

@@ -68,7 +68,7 @@ def list_settings(context: Context, namespaces: Sequence[str]) -> tuple[Namespac
         return NamespaceProxies(
             str(settings.place),
             tuple(exposures.get_label(federation, each) for each in used),
-            proxy_settings.describe(proxy_settings.add_defaults(settings)),
+            proxy_settings.describe_applied(settings),
             proxy_settings.describe(settings),
         )
 

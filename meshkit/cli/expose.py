@@ -287,6 +287,9 @@ def proxies(
                       Open connections or requests to one port from one calling pod
       window=512Ki    Window of an HTTP/2 stream on http2 and grpc ports
       accessLog=off   JSON lines on Envoy's stdout for requests and connections: off, errors or all
+      recordPaths=on  URL paths in the record of requests and in spans: on or off
+      otlpCollector=off
+                      HOST:PORT that gets OpenTelemetry spans over gRPC
 
     \b
     Examples:

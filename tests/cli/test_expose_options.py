@@ -146,6 +146,10 @@ def test_bad_input_changes_nothing(run, world):
         "expose proxies aks/web --set window=1Ki": "from 64Ki to 64Mi",
         "expose proxies aks/web --set cpu=2 --set cpuLimit=1": "cpu=2 is more than cpuLimit=1",
         "expose proxies aks/web --set accessLog=on": "use one of: off, errors, all",
+        "expose proxies aks/web --set recordPaths=none": "use on or off",
+        "expose proxies aks/web --set otlpCollector=https://otel:4317": "without TLS",
+        "expose proxies aks/web --set otlpCollector=otel:65536": "expected HOST:PORT",
+        "expose proxies aks/web --set otlpCollector=otel:4318": "otlpCollector=otel:4317",
         "expose proxies aks --set workers=2": "expected CLUSTER/NAMESPACE",
         "expose proxies gke/web --set workers=2": "has no datacenter gke",
         "expose proxies --set workers=2": "expected a namespace",
@@ -243,6 +247,19 @@ def test_mesh_yaml_turns_access_log_off_without_quotes(run, world, tmp_path):
     file.write_text(run("init").out.replace("accessLog: all", "accessLog: off"))
     run(f"federate -f {file}")
     assert world.state.identity().federation.proxies == ()
+
+
+def test_span_settings_reach_proxies_and_survive_mesh_yaml(run, world, fake, tmp_path):
+    run(EXPOSE)
+    run("expose proxies aks/web --set otlpCollector=http://otel:4317 --set recordPaths=off")
+    file = tmp_path / "mesh.yaml"
+    file.write_text(run("init").out)
+    run(f"federate -f {file}")
+    config = fake.read("aks", "web")
+    assert (config["otlp_collector"], config["record_paths"]) == ("otel:4317", False)
+    run("expose proxies aks/web --set otlpCollector=off --set recordPaths=on --set workers=2")
+    assert fake.read("aks", "web").keys().isdisjoint({"otlp_collector", "record_paths"})
+    assert b"otlp_collector" not in world.state.identity().dump()
 
 
 def test_leave_removes_settings(run, world):

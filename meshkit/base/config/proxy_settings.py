@@ -55,8 +55,17 @@ class Setting:
 
 
 ACCESS_LOG = "accessLog"
+RECORD_PATHS = "recordPaths"
+OTLP_COLLECTOR = "otlpCollector"
+ON = "on"
 OFF = "off"
 LOG_LEVELS = (OFF, "errors", "all")
+HIDES_PATHS = {ON: False, "true": False, "yes": False, DEFAULT: False, OFF: True, "false": True, "no": True}
+"""The values of ``RECORD_PATHS``, with YAML's other words for them."""
+
+COLLECTOR = re.compile(r"(?:http://)?(?P<host>[a-z0-9][a-z0-9.-]{0,252}):(?P<port>[1-9][0-9]{0,4})/?")
+MAX_PORT = 65535
+OTLP_HTTP_PORT = 4318
 
 QUANTITIES = {
     "replicas": Setting("replicas", COUNT, default=2, least=1, most=100),
@@ -72,7 +81,7 @@ QUANTITIES = {
     "agentMemory": Setting("agent_memory_bytes", BYTES, default=32 * MI, least=16 * MI, most=256 * GI),
     "agentMemoryLimit": Setting("agent_memory_limit_bytes", BYTES, default=256 * MI, least=128 * MI, most=256 * GI),
 }
-SETTINGS = (*QUANTITIES, ACCESS_LOG)
+SETTINGS = (*QUANTITIES, ACCESS_LOG, RECORD_PATHS, OTLP_COLLECTOR)
 """All keys."""
 
 REQUESTS = ("cpu", "memory", "agentCpu", "agentMemory")
@@ -89,6 +98,10 @@ def update(settings: ProxySettings, texts: Iterable[str]) -> ProxySettings:
             raise UsageError(f"{key!r}: {reason}", hint="use KEY=VALUE, such as cpuLimit=1")
         if key == ACCESS_LOG:
             changes["access_log"] = _parse_log_level(value)
+        elif key == RECORD_PATHS:
+            changes["hides_paths"] = _parse_record_paths(value)
+        elif key == OTLP_COLLECTOR:
+            changes["otlp_collector"] = _parse_collector(value)
         else:
             changes[QUANTITIES[key].field] = 0 if value == DEFAULT else _parse(key, value)
     changed = replace(settings, **changes)
@@ -110,12 +123,32 @@ def describe(settings: ProxySettings) -> dict[str, str]:
     """Return the values that are set by their keys, in the form that ``update`` reads."""
     values = {key: getattr(settings, each.field) for key, each in QUANTITIES.items()}
     texts = {key: QUANTITIES[key].unit.format(value) for key, value in values.items() if value}
-    return texts | ({ACCESS_LOG: settings.access_log} if settings.access_log else {})
+    others = {
+        ACCESS_LOG: settings.access_log,
+        RECORD_PATHS: OFF if settings.hides_paths else "",
+        OTLP_COLLECTOR: settings.otlp_collector,
+    }
+    return texts | {key: text for key, text in others.items() if text}
 
 
-def get_log_config(settings: ProxySettings) -> dict[str, str]:
-    """Return the part of the proxies' configuration for the access log, which is empty if the log is off."""
-    return {"access_log": settings.access_log} if settings.access_log else {}
+def describe_applied(settings: ProxySettings) -> dict[str, str]:
+    """Return the values that apply by their keys, including the defaults."""
+    texts = describe(add_defaults(settings))
+    texts.setdefault(RECORD_PATHS, ON)
+    texts.setdefault(OTLP_COLLECTOR, OFF)
+    return texts
+
+
+def get_telemetry_config(settings: ProxySettings) -> dict[str, Any]:
+    """Return the proxies' configuration for the access log, the record and spans. It is empty for the defaults."""
+    config: dict[str, Any] = {}
+    if settings.access_log:
+        config["access_log"] = settings.access_log
+    if settings.hides_paths:
+        config["record_paths"] = False
+    if settings.otlp_collector:
+        config["otlp_collector"] = settings.otlp_collector
+    return config
 
 
 def get_resources(settings: ProxySettings, *, for_agent: bool) -> dict[str, dict[str, str]]:
@@ -134,6 +167,30 @@ def _parse_log_level(text: str) -> str:
     if text not in LOG_LEVELS:
         raise UsageError(f"invalid value {text!r} for {ACCESS_LOG}", hint=f"use one of: {', '.join(LOG_LEVELS)}")
     return text
+
+
+def _parse_record_paths(text: str) -> bool:
+    if text.lower() not in HIDES_PATHS:
+        raise UsageError(f"invalid value {text!r} for {RECORD_PATHS}", hint=f"use {ON} or {OFF}")
+    return HIDES_PATHS[text.lower()]
+
+
+def _parse_collector(text: str) -> str:
+    """Return ``HOST:PORT``. Errors don't repeat the text, because a URL can contain a password."""
+    if text in (OFF, DEFAULT):
+        return ""
+    found = COLLECTOR.fullmatch(text.lower())
+    if not found or int(found["port"]) > MAX_PORT:
+        raise UsageError(
+            f"invalid value for {OTLP_COLLECTOR}: expected HOST:PORT of a receiver for OTLP over gRPC, without TLS",
+            hint=f"use {OFF}, or follow this example: {OTLP_COLLECTOR}=otel-collector.monitoring.svc:4317",
+        )
+    if int(found["port"]) == OTLP_HTTP_PORT:
+        raise UsageError(
+            f"invalid value for {OTLP_COLLECTOR}: port {OTLP_HTTP_PORT} is for OTLP over HTTP, but proxies use gRPC",
+            hint=f"use the collector's port for gRPC: {OTLP_COLLECTOR}={found['host']}:4317",
+        )
+    return f"{found['host']}:{found['port']}"
 
 
 def _parse(key: str, text: str) -> int:

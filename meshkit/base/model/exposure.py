@@ -241,10 +241,15 @@ class ProxySettings:
     agent_memory_limit_bytes: int = 0
     access_log: str = ""
     """``errors`` or ``all``, or empty if the log is off."""
+    hides_paths: bool = False
+    """Whether the record of requests and the spans leave out URL paths."""
+    otlp_collector: str = ""
+    """The ``HOST:PORT`` that gets spans, or empty if the proxies create none."""
 
     def to_json(self) -> dict[str, Any]:
-        """Return the entry in the desired state. Releases without an access log refuse its key, so omit it if unset."""
-        return {key: value for key, value in asdict(self).items() if value or key != "access_log"}
+        """Return the entry in the desired state. Earlier releases refuse newer keys, so omit them if unset."""
+        newer = ("access_log", "hides_paths", "otlp_collector")
+        return {key: value for key, value in asdict(self).items() if value or key not in newer}
 
     @property
     def place(self) -> Place:

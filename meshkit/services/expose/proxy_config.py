@@ -41,7 +41,7 @@ def create_config(federation: Federation, dc: Datacenter, place: Place) -> Json:
 def describe_site(federation: Federation, dc: Datacenter, place: Place) -> Site:
     """Return what the configuration of a namespace's proxies needs in addition to the exposures."""
     settings = federation.get_proxy_settings(place)
-    options: Json = {"limits": get_limits(settings), **proxy_settings.get_log_config(settings)}
+    options: Json = {"limits": get_limits(settings), **proxy_settings.get_telemetry_config(settings)}
     if service := get_chart(federation).gateways.pods_service:
         options["gateway_pods"] = {"host": f"{service}.{dc.namespace}.svc", "port": GATEWAY_CONTAINER_PORT}
     if dc.platform in MAX_POLICY_ENTRIES:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any
 
-from meshkit.services.expose.pod import envoy_access_log, envoy_record
+from meshkit.services.expose.pod import envoy_access_log, envoy_record, envoy_tracing
 from meshkit.services.expose.pod.envoy_affinity import HASH_HEADER, HTTP_RECEIVER
 from meshkit.services.expose.pod.envoy_parts import (
     ALPN_STATE,
@@ -239,7 +239,7 @@ def _create_manager(view: View, side: str, filters: Sequence[Json], mutations: S
         "server_header_transformation": "PASS_THROUGH",
         "local_reply_config": {"mappers": [broken, _create_reply_mapper(side, ALWAYS)]},
     }
-    return create_extension("http", MANAGER, **settings | more)
+    return create_extension("http", MANAGER, **envoy_tracing.add_tracer(view, settings | more))
 
 
 def _create_header_keeper(mutations: Sequence[Json]) -> Json:
