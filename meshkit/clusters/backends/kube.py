@@ -14,7 +14,7 @@ from urllib.parse import quote, urlencode
 
 import urllib3
 
-from meshkit.base.errors import MeshkitError, NotFoundError, UnreachableError
+from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, UnreachableError
 from meshkit.base.process.repeats import repeated
 from meshkit.clusters.backends import kube_errors, kube_lists, kube_writes, kubeconfig
 from meshkit.clusters.backends.api_client import Request
@@ -192,7 +192,7 @@ class KubeClient:
             response = self._requests.send(
                 Request("GET", build_path("Pod", namespace, pod, "log"), query=query), stream=True
             )
-        except UnreachableError:
+        except (UnreachableError, ForbiddenError):
             raise
         except MeshkitError:
             return ""  # as in logs, and 400 if the container has not restarted

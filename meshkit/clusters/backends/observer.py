@@ -186,4 +186,4 @@ class ObserverClient:
                 f"{where} did not respond within {request.timeout_s:g} s", hint, scope=scope
             ),
         }
-        return errors.get(failure) or self._create_error("doesn't work", reason)
+        return errors.get(failure) or self._create_error(f"fails: {reason}")

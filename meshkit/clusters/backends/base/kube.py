@@ -148,6 +148,7 @@ class Kube(Protocol):
         """Return a container's log of the last ``since_s`` seconds with timestamps, or an empty string without a log.
 
         Return at most the newest 2 MiB. ``previous`` selects the log from before the container's last restart.
+        Raise ForbiddenError if the user may not read it.
         """
 
     @reads

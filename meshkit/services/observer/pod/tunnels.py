@@ -188,6 +188,7 @@ def connect(api: ApiClient, request: Request) -> Iterator[Tunnel]:
     """Yield a port forward to the request's pod, or raise ProgramError."""
     path = f"/api/v1/namespaces/{request.namespace}/pods/{request.pod}/portforward?ports={request.port}"
     headers = {
+        "Accept": "*/*",  # kubelets refuse application/json
         "Connection": "Upgrade",
         "Upgrade": "websocket",
         "Sec-WebSocket-Key": base64.b64encode(os.urandom(16)).decode(),
