@@ -14,6 +14,9 @@ SAMPLED_IDS = ("", "[0-3]", "0", "0[0-3]", "00", "00[0-3]", "000")
 """For each level, how the hexadecimal digits of a logged request start."""
 
 PORT_LINES_PER_S = 50
+SAMPLE_LINES_PER_S = 16
+"""Above the first rate, a port's good requests are reduced to the second. A line costs the agent about 0.2 ms."""
+
 TOTAL_LINES_PER_S = 500
 CALM_READINGS = 3
 """A level falls only after this many readings, because each change rewrites Envoy's routes."""
@@ -66,7 +69,7 @@ class Sampler:
         """Return the levels after a reading, which covers this time."""
         limit = PORT_LINES_PER_S * seconds
         busy = {
-            key: Levels(choose_level(number, limit), choose_level(self._notable[key], limit))
+            key: Levels(choose_level(number, SAMPLE_LINES_PER_S * seconds), choose_level(self._notable[key], limit))
             for key, number in self._usual.items()
             if number > limit
         }
