@@ -24,6 +24,7 @@ from meshkit.services.exports import reader
 from meshkit.services.expose import isolation_outcomes, proxy_status, traffic_rules
 from meshkit.services.expose.pod.names import NO_PODS, READY, UNKNOWN
 from meshkit.services.expose.proxy_config import find_places
+from meshkit.services.observer import teams
 
 Paths = Sequence[ExposedEvidence]
 
@@ -35,6 +36,7 @@ PARTLY_READABLE = "partly readable"
 def list_services(context: Context) -> tuple[ExposedService, ...]:
     """Return all exposures and exported Services."""
     context = reader.add_exports(context, with_problems=True)
+    visible = {each.name for each in teams.select_visible(context, context.federation.services)}
     copies, paths = call_together(partial(traffic_rules.read, context), partial(read_paths, context))
     if _is_hidden(paths):
         denials.raise_first(error for each in paths for error in each.source.unavailable.values())
@@ -43,10 +45,17 @@ def list_services(context: Context) -> tuple[ExposedService, ...]:
     by_exposure = defaultdict(list)
     for each in paths:
         by_exposure[each.path.exposure.name].append(each)
-    return tuple(
-        _describe(context, each, by_exposure[each.name], copies.newest.weights.get(each.name, {}))
-        for each in context.federation.services
-    )
+    described = []
+    for exposure in context.federation.services:
+        own = by_exposure[exposure.name]
+        row = _describe(context, exposure, own, copies.newest.weights.get(exposure.name, {}))
+        described.append(row if exposure.name in visible and not _is_hidden(own) else _hide_states(row))
+    return tuple(described)
+
+
+def _hide_states(row: ExposedService) -> ExposedService:
+    states = dict.fromkeys(row.states, NOT_READABLE)
+    return replace(row, states=states, members=dict.fromkeys(row.members, NOT_READABLE), problems=())
 
 
 def _is_hidden(paths: Paths) -> bool:
@@ -94,7 +103,7 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
         },
         headless=exposure.headless,
         members=members,
-        problems=() if _is_hidden(paths) else _list_problems(paths),
+        problems=_list_problems(paths),
         exported=exposure.is_shared,
         session_affinity=exposure.affinity,
         avoid_failing_pods=not exposure.keeps_failing_pods,
@@ -103,8 +112,6 @@ def _describe(context: Context, exposure: Exposure, paths: Paths, weights: Mappi
 
 def _get_states(exposure: Exposure, paths: Paths, members: Mapping[str, str]) -> dict[str, str]:
     """Return the states by datacenter. Proxies report a host without an alternative as ready, without testing it."""
-    if _is_hidden(paths):
-        return dict.fromkeys(exposure.datacenters, NOT_READABLE)
     if exposure.headless:
         return {name: _get_best_state(exposure, members, name) for name in exposure.datacenters}
     states = _read_states(exposure, paths)

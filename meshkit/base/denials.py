@@ -8,10 +8,14 @@ from contextlib import contextmanager
 
 from meshkit.base.errors import CombinedError, ForbiddenError, MeshkitError, UnreachableError
 
-DENIAL = re.compile(r"cannot \w+ resource|attempting to grant RBAC permissions")
+THROUGH_OBSERVER = "your role reads the mesh through the observer"
+"""The start of the error for a missing permission that a broken observer can't replace."""
+
+DENIAL = re.compile(rf"cannot \w+ resource|attempting to grant RBAC permissions|{THROUGH_OBSERVER}")
 """The messages of Kubernetes's authorization. Quotas, admission policies and Consul also cause a ForbiddenError."""
 
 HINT = "ask a cluster administrator for this permission, or for the on-call role in meshkit's docs/guides/on-call.md"
+OBSERVER_HINT = "ask a cluster administrator to repair or update the observer: meshkit federate --observer"
 
 
 def is_denial(reason: MeshkitError | str | None) -> bool:
@@ -19,6 +23,11 @@ def is_denial(reason: MeshkitError | str | None) -> bool:
     if isinstance(reason, CombinedError):
         return all(map(is_denial, reason.errors))
     return bool(reason and DENIAL.search(str(reason)))
+
+
+def choose_hint(reason: MeshkitError | str) -> str:
+    """Return the hint for a missing permission."""
+    return OBSERVER_HINT if THROUGH_OBSERVER in str(reason) else HINT
 
 
 def raise_first(errors: Iterable[MeshkitError]) -> None:
@@ -31,7 +40,7 @@ def require_none(reasons: Iterable[tuple[str, str]], exit_code: int = Unreachabl
     """Raise ForbiddenError if a permission is missing. ``reasons`` are the parts that a result lacks, and why."""
     for part, reason in reasons:
         if is_denial(reason):
-            error = ForbiddenError(f"can't read {part}: {reason}", hint=HINT)
+            error = ForbiddenError(f"can't read {part}: {reason}", hint=choose_hint(reason))
             error.exit_code = exit_code
             raise error
 
@@ -45,5 +54,5 @@ def explain() -> Iterator[None]:
         if not is_denial(error):
             raise
         first = error.errors[0] if isinstance(error, CombinedError) else error
-        first.hint = HINT
+        first.hint = choose_hint(first)
         raise first from first.__cause__

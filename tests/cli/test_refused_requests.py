@@ -149,6 +149,7 @@ def refuse_each(user, line, *, has_secrets=True):
         user.is_refused = lambda each: each in refused or (each.resource == "secrets" and not has_secrets)
         return user.ask(line)
 
+    user.is_refused = lambda _: False
     full = user.ask(line)
     assert full.out, full.err
     user.requests.clear()

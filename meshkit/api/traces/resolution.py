@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 
 from meshkit.api.traces import short_names
-from meshkit.api.traces.paths import PlainPath, TracePath
+from meshkit.api.traces.paths import ExposurePath, PlainPath, TracePath
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.federation import DEFAULT_NAMESPACE, Federation
@@ -40,6 +40,7 @@ def resolve(
         return
 
     from meshkit.api.traces import federated
+    from meshkit.services.observer import teams
 
     federation, state = found
     if arguments.has_workload and not federated.is_carried(caller, federation, state, arguments):
@@ -50,7 +51,10 @@ def resolve(
         hint = "remove the other options, or trace from CONTEXT/NAMESPACE/WORKLOAD to a URL"
         raise UsageError("traces through a federation support only --path, --header and --by-name", hint)
     with denials.explain(), caller.connect(federation, state) as context:
-        yield federated.resolve(context, arguments)
+        path = federated.resolve(context, arguments)
+        if isinstance(path, ExposurePath):
+            teams.select_visible(context, [path.ports[0].exposure])  # refuses another team's Service
+        yield path
 
 
 def resolve_plain(arguments: Arguments, contexts: Sequence[str], namespace: str = "") -> PlainPath:

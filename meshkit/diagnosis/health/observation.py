@@ -45,6 +45,7 @@ class Observation(FederationState):
         denials.require_none(
             (f"the state of {dc.name}", dc.error.removeprefix(f"{dc.context}: ")) for dc in self.datacenters
         )
+        denials.require_none((f"the servers' logs in {dc.name}", dc.volumes_error) for dc in self.datacenters)
         denials.require_none(self.exposed.unavailable.items())
         denials.require_none(
             (f"the exports of {name}", error.text) for name, error in self.exposed.exports.errors.items()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -12,8 +12,8 @@ from meshkit.base.errors import ForbiddenError, UsageError
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.nodes import LostNode, merge_lost
-from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.concurrent_calls import call_all, call_each
+from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_all, call_each
 from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.lost_pods import list_lost_nodes
 from meshkit.diagnosis.trace.common import catalog
@@ -28,6 +28,7 @@ from meshkit.services.expose import isolation_outcomes, member_records, members,
 from meshkit.services.expose.namespaces import read_absence
 from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY
 from meshkit.services.expose.pod.status import ProxyStatus
+from meshkit.services.expose.pod.view import Json
 from meshkit.services.expose.proxy_names import SELECTOR
 
 READ_S = 10.0
@@ -125,6 +126,7 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
     listed = kube.list("Pod", namespace, selector=SELECTOR)
     pods = [parse_pod(each) for each in listed if not each["metadata"].get("deletionTimestamp")]
     deployment = kube.get(Ref("Deployment", PROXY, namespace))
+    config = proxy_config.read_config(context, side.place)
     # Since version 1.33, Kubernetes deletes the other objects of a namespace only after its pods have ended.
     may_be_deleted = not (deployment and pods) and not context.federation.is_shared(side.place)
     return replace(
@@ -132,20 +134,32 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
         now=shared.time(side.place.datacenter),
         deployment=deployment,
         is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
-        config=proxy_config.read_config(context, side.place),
-        services=_read_services(context, side.place),
+        config=config,
+        services=_read_services(context, side.place, config),
         isolation=isolation_outcomes.read(context, side.place),
         pods=pods,
     )
 
 
-def _read_services(context: Context, place: Place) -> dict[str, Manifest]:
+def _read_services(context: Context, place: Place, config: Json) -> dict[str, Manifest]:
     kube = context.kube[place.datacenter]
     found = {get_name(each): each for each in kube.list("Service", place.namespace)}
     if context.federation.is_shared(place):
-        with suppress(ForbiddenError):  # the proxies' own reports need no rights in other namespaces
-            found |= {get_full_name(each): each for each in kube.list("Service", selector=f"!{IMPORT_LABEL}")}
+        found |= {get_full_name(each): each for each in _list_exportable(kube, config)}
     return found
+
+
+def _list_exportable(kube: Kube, config: Json) -> Sequence[Manifest]:
+    """Return the Services that the user may read. The proxies' own reports need no rights in other namespaces."""
+    read = partial(kube.list, "Service", selector=f"!{IMPORT_LABEL}")
+    with suppress(ForbiddenError):
+        return read()
+    namespaces = {each["service"].rpartition("/")[0] for each in config["exports"]} - {""}
+    found, errors = call_all({name: partial(read, name) for name in namespaces}, limit=PER_SERVER)
+    for error in errors.values():
+        if not isinstance(error, ForbiddenError):
+            raise error
+    return [each for listed in found.values() for each in listed]
 
 
 def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
