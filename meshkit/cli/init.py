@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from meshkit.cli import completion, console
+from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App
 from meshkit.cli.options import ExistingFederation
 
@@ -47,8 +47,9 @@ def init(
     if clusters:
         typer.echo(template(clusters, find_context), nl=False)
     elif federation.name or federation.contexts or lookup.find_everywhere("", note=note):
-        found, state = federation.find()
-        state.require_complete()
+        with terminal.attend() as caller:
+            found, state = federation.choice.find_for_reading(caller)
+        state.require_complete()  # the file needs all Helm values
         typer.echo(dump(found), nl=False)
     else:
         typer.echo(template(EXAMPLE_CLUSTERS), nl=False)

@@ -154,7 +154,7 @@ def _list_exportable(kube: Kube, config: Json) -> Sequence[Manifest]:
     read = partial(kube.list, "Service", selector=f"!{IMPORT_LABEL}")
     with suppress(ForbiddenError):
         return read()
-    namespaces = {each["service"].rpartition("/")[0] for each in config["exports"]} - {""}
+    namespaces = {each.get("member", each)["service"].rpartition("/")[0] for each in config["exports"]} - {""}
     found, errors = call_all({name: partial(read, name) for name in namespaces}, limit=PER_SERVER)
     for error in errors.values():
         if not isinstance(error, ForbiddenError):
