@@ -55,7 +55,7 @@ def set_siblings(ports):
 def main():
     envoy_listeners.ANY = "127.0.0.1"
     readers.watch = watch_nothing
-    readers.ServiceReader = readers.ObjectChecker = agent.CacheUpdater = create_idle_task
+    readers.ServiceReader = readers.ObjectChecker = agent.CacheUpdater = agent.EntranceTester = create_idle_task
     if self_tests := getattr(agent, "self_tests", None):
         self_tests.NameTester = create_idle_task
         if "TESTS_APPLICATIONS" not in os.environ:  # most tests' servers expect only the tests' connections

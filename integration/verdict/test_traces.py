@@ -93,7 +93,7 @@ def test_working_import_shows_hops_of_both_clusters(shop, destination):
     found = trace(shop, destination)
     hops = {each["hop"]: each["verdict"] for each in found["hops"]}
     assert (found["verdict"], found["tested"]) == ("healthy", "application"), json.dumps(found, indent=1)
-    assert {hops[name] for name in ("source pod", "dns", "destination gateway", "service")} == {"passes"}
+    assert {hops[name] for name in ("source pod", "dns", "destination gateway", "destination sidecar")} == {"passes"}
 
 
 @pytest.mark.parametrize("run", [trace, trace_exposure])
@@ -147,7 +147,6 @@ def test_slow_application_degrades_path(shop):
 
 
 def test_exposure_has_packet_loss_of_its_link(shop):
-    """The 40 connections in each direction miss this loss in one of 200,000 traces."""
     ends = [cluster_registry.find(shop.get_context(each)) for each in (shop.near, shop.far)]
     wan.set_link(*ends, wan.LinkChange(loss=0.1))
     try:

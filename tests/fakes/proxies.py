@@ -86,6 +86,7 @@ class FakeProxies:
             "silent_pods": [],
             "detours": [],
             "name_failures": {},
+            "entrance_tests": [],
             "outcomes": {},
             "avoided_pods": {},
             "withdrawn": "",

@@ -23,7 +23,7 @@ DEEP = "list the causes and their fixes: meshkit check --deep"
 OF_PROXIES = frozenset(cause.code for cause in PROXY_CAUSES)
 OF_PATHS = frozenset(cause.code for cause in EXPOSURE_CAUSES if cause.severity != "note") - OF_PROXIES
 
-ON_LINKS = frozenset({"proxies_no_response", "proxies_handshakes_failing", "requests_failing"})
+ON_LINKS = frozenset({"proxies_no_response", "proxies_handshakes_failing", "requests_failing", "requests_slow"})
 CAUSED_BY: dict[str, tuple[str, ...]] = {
     **dict.fromkeys(ON_LINKS, origins.LINK),
     "proxies_cannot_renew": origins.QUERIES,

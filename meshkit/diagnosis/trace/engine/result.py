@@ -70,3 +70,5 @@ class Diagnosis:
     """The totals and the events of the whole watch."""
     limit: str = ""
     """What a trace without a failure leaves open."""
+    has_failing_callers: bool = False
+    """Whether so many real requests fail that a working test request doesn't change the verdict."""

@@ -129,7 +129,9 @@ def replace_cause(near: Diagnosis, cause: Finding) -> Diagnosis:
 
 def _has_failing_callers(far: Diagnosis) -> bool:
     """Return whether real requests fail. A blocked egress is a prediction, which the workload's request refutes."""
-    return any(EXPOSED_PATH.breaks_callers(each) for each in _list_findings(far) if each.code != EGRESS_DENIED)
+    return far.has_failing_callers or any(
+        EXPOSED_PATH.breaks_callers(each) for each in _list_findings(far) if each.code != EGRESS_DENIED
+    )
 
 
 def _is_repeated(finding: Finding, other: Diagnosis) -> bool:

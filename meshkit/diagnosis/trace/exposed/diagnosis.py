@@ -69,6 +69,7 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
         observations=tuple(_list_observations(evidence)),
         unavailable=describe_errors(errors),
         took_s=0.0,
+        has_failing_callers=evidence.are_callers_failing,
         differences=_describe_requests(evidence, cause),
         tag=f"request to {evidence.path.address}" if evidence.answer else "",
         tested=_get_tested(evidence),

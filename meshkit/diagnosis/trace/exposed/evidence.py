@@ -14,7 +14,7 @@ from meshkit.base.model.exposure import ExposedPort, Exposure, Place
 from meshkit.base.model.nodes import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.shared_exposure import is_controller
-from meshkit.base.model.thresholds import SLOW_RESPONSE_S
+from meshkit.base.model.thresholds import SLOW_RESPONSE_S, is_breaking
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR, DataSource, Pod
@@ -22,8 +22,15 @@ from meshkit.diagnosis.trace.common.pod_traits import describe_shared
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
 from meshkit.services.expose import avoided_pods
-from meshkit.services.expose.pod.names import REFUSAL
-from meshkit.services.expose.pod.status import AvoidedPod, DestinationStatus, Outcomes, ProxyStatus, is_failing
+from meshkit.services.expose.pod.names import NOT_ADMITTED, REFUSAL
+from meshkit.services.expose.pod.status import (
+    FAILING_SHARE,
+    AvoidedPod,
+    DestinationStatus,
+    Outcomes,
+    ProxyStatus,
+    is_failing,
+)
 from meshkit.services.expose.pod.view import Json
 from meshkit.services.expose.proxy_status import NEEDS_JWT
 from meshkit.services.expose.requests.model import APPLICATION, OK, RecordedRequest
@@ -236,8 +243,9 @@ class ExposedEvidence:
 
     @cached_property
     def fault(self) -> Fault | None:
-        """The part at which the proxies' test connections fail."""
-        return locate(self.legs)
+        """The part at which the proxies' test connections fail, unless a missing NetworkPolicy rule explains that."""
+        reported = (page.get("name_failures", {}).get(self.path.key, "") for page in self.source.serving.values())
+        return None if any(each.startswith(NOT_ADMITTED) for each in reported) else locate(self.legs)
 
     @cached_property
     def outcomes(self) -> Outcomes:
@@ -250,14 +258,17 @@ class ExposedEvidence:
             requests=sum(each["requests"] for each in found),
             failed=sum(each["failed"] for each in found),
             unanswered=sum(each["unanswered"] for each in found),
+            by_callers=sum(each.get("by_callers", 0) for each in found),
             slow=sum(each.get("slow", 0) for each in found),
             period_s=max((each.get("period_s", 0) for each in found), default=0),
         )
 
     @property
     def are_callers_failing(self) -> bool:
-        """Whether so many real requests fail that the path is broken."""
-        return is_failing(self.outcomes)
+        """Whether so many real requests fail that the path is broken. Healthy callers also cancel some requests."""
+        outcomes = self.outcomes
+        usual = outcomes["by_callers"] if outcomes["by_callers"] < FAILING_SHARE * outcomes["requests"] else 0
+        return is_breaking(outcomes["failed"] - usual, outcomes["requests"])
 
     @cached_property
     def recent_requests(self) -> list[RecordedRequest]:

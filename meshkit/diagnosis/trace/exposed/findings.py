@@ -62,6 +62,6 @@ EXPOSED_PATH = PathKind(PATH, (*federation.CAUSES, *replicas.SHARED_CAUSES, *EXP
 
 def find_causes(evidence: ExposedEvidence) -> list[Finding]:
     """Return the findings of a path. A deleted namespace explains all others."""
-    found = EXPOSED_PATH.find(evidence, federation.list_probed(evidence))
+    found = EXPOSED_PATH.find(evidence, () if evidence.fault else federation.list_probed(evidence))
     found = [each for each in found if not replicas.is_effect(evidence, each)]
     return [each for each in found if each.code == NAMESPACE_DELETED] or found

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from meshkit.base.model.thresholds import is_lossy
-from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED
+from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED, Series
 
 SLOW = "were slow"
 DELAYS = frozenset({SLOW, RESENT})
@@ -35,7 +35,7 @@ class Entry(Enum):
     BALANCER = auto()
     """To the same address from its own cluster."""
     RETURN = auto()
-    """From the serving proxies to the public address of the source's gateways."""
+    """From the serving proxies to the public address of the source's gateways, which lead back to these proxies."""
     DESTINATION_GATEWAY = auto()
     SERVING_PROXY = auto()
     APPLICATION = auto()
@@ -52,6 +52,12 @@ class Leg:
     faults: Mapping[str, int] = field(default_factory=dict)
     rtt_s: float = 0.0
     round: int = 1
+
+    @classmethod
+    def parse(cls, entry: Entry, series: Series, *, origin: str, target: str) -> Leg:
+        """Return the leg of a proxy's report."""
+        sent = len(series["times_s"]) + sum(series["faults"].values())
+        return cls(entry, origin=origin, target=target, sent=sent, faults=series["faults"], rtt_s=series["rtt_s"])
 
     @property
     def bad(self) -> int:
@@ -113,6 +119,12 @@ def is_faulty(legs: Legs) -> bool:
     )
 
 
+def is_return_faulty(legs: Legs) -> bool:
+    """Return whether connections from the destination's cluster to the source's fail to open."""
+    back = select(legs, Entry.RETURN)
+    return is_lossy(sum(each.own for each in back), count_sent(back))
+
+
 def keep_usable(legs: Legs) -> list[Leg]:
     """Leave out the shortcuts that a firewall blocks, although the path of real requests works."""
     whole_path = select(legs, Entry.SOURCE_GATEWAY)
@@ -155,10 +167,12 @@ def _find_target(all_legs: Legs, entry: Entry) -> Fault | None:
     if not is_faulty(legs):
         return None
     groups = _group(legs, lambda each: each.target)
-    names = _find_outliers(groups, lambda each: each.bad)
+    # Between two proxies, either end can be at fault. Their connections to themselves tell which one.
+    inner = _group([each for each in legs if each.origin == each.target], lambda each: each.target)
+    names = _find_outliers(inner, lambda each: each.bad) or _find_outliers(groups, lambda each: each.bad)
     if not names:
         return Fault(entry, legs)
-    spared = [each for each in legs if each.target not in names]
+    spared = [each for each in legs if each.target not in names and each.origin not in names]
     return Fault(entry, [each for name in names for each in groups[name]], names, spared)
 
 
@@ -167,22 +181,28 @@ def _find_in_network(legs: Legs) -> Fault | None:
     if not is_faulty(across):
         return None
     near = select(legs, Entry.BALANCER)
-    if is_faulty(near) and not is_faulty(select(legs, Entry.RETURN)):
+    # A firewall may block all connections to a cluster's own public address.
+    if is_faulty(near) and not (is_dead(near) and is_return_faulty(legs)):
         return Fault(Entry.BALANCER, [*across, *near])
     return Fault(Entry.LINK, across)
 
 
 def _find_source_gateway(legs: Legs) -> Fault | None:
-    """Return the source's gateways, unless they may only inherit the faults of a link without tests of its own."""
+    """Return the source's gateways, unless the link behind them or the proxies before them may be at fault."""
     fault = _find_target(legs, Entry.SOURCE_GATEWAY)
-    if fault and not fault.replicas and not select(legs, Entry.LINK) and not any(each.own for each in fault.legs):
+    if not fault or fault.replicas:
+        return fault
+    back = select(legs, Entry.RETURN)
+    if back and not any(each.bad for each in back):  # the same gateways work for other clients
+        return Fault(Entry.CALLING_PROXY, fault.legs, is_outgoing=True)
+    if not select(legs, Entry.LINK) and not any(each.own for each in fault.legs):
         return Fault(Entry.LINK, fault.legs)
     return fault
 
 
 def _find_outliers(groups: Mapping[str, Legs], count: Callable[[Leg], int]) -> list[str]:
     shares = {name: sum(map(count, legs)) / count_sent(legs) for name, legs in groups.items()}
-    best = min(shares.values())
+    best = min(shares.values(), default=0)
     return [
         name
         for name, share in sorted(shares.items())

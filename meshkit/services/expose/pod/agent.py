@@ -18,6 +18,7 @@ from meshkit.services.expose.pod.catalog_entry import Registrar
 from meshkit.services.expose.pod.configurator import Configurator
 from meshkit.services.expose.pod.consul_reader import ConsulReader
 from meshkit.services.expose.pod.counter_reader import CounterReader
+from meshkit.services.expose.pod.entrance_tests import EntranceTester
 from meshkit.services.expose.pod.failing_pods import PodComparer
 from meshkit.services.expose.pod.hosts import HostChecker
 from meshkit.services.expose.pod.issuer_keys import KeyReader
@@ -87,6 +88,7 @@ class Agent:
             "services": readers.ServiceReader(state),
             "objects": readers.ObjectChecker(),
             "names": self_tests.NameTester(state),
+            "entrances": EntranceTester(state),
             "applications": self_tests.ApplicationTester(state),
             "answers": PodComparer(state),
             "siblings": Withdrawer(state),

@@ -10,9 +10,10 @@ import time
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from meshkit.services.expose.pod import silent_pods
-from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
+from meshkit.services.expose.pod.hop_results import DAMAGED, REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
 from meshkit.services.expose.pod.view import Address
 
 SPREAD_S = 1.5
@@ -34,12 +35,19 @@ TCP_INFO = struct.Struct("68xI28xI")
 """The fields tcpi_rtt in microseconds and tcpi_total_retrans of Linux's struct tcp_info."""
 
 
+class Exchange(NamedTuple):
+    """A message, and the first byte of its answer. Without a message, a connection only opens."""
+
+    message: bytes = b""
+    answer: bytes = b""
+
+
 @dataclass(frozen=True)
 class Target:
-    """A server that answers ``message``. Without a message, a connection only opens."""
+    """A server, and the results of its connections."""
 
     addresses: Sequence[Address]
-    message: bytes
+    exchange: Exchange
     count: int
     series: Series = field(default_factory=lambda: Series(faults={}, times_s=[], rtt_s=0.0))
 
@@ -51,12 +59,12 @@ class _Attempt:
     began: float
 
 
-def run(targets: Sequence[Target]) -> None:
+def run(targets: Sequence[Target], spread_s: float = SPREAD_S) -> None:
     """Fill the series of all targets."""
     turns = [(number / each.count, each) for each in targets for number in range(each.count)]
     turns.sort(key=lambda turn: turn[0])
     with selectors.DefaultSelector() as selector:
-        _Loop(selector).run(deque(target for _, target in turns))
+        _Loop(selector).run(deque(target for _, target in turns), spread_s)
 
 
 class _Loop:
@@ -64,8 +72,8 @@ class _Loop:
         self._selector = selector
         self._now = 0.0
 
-    def run(self, waiting: deque[Target]) -> None:
-        pause_s = max(SPREAD_S / max(len(waiting), 1), 1 / MAX_RATE)
+    def run(self, waiting: deque[Target], spread_s: float) -> None:
+        pause_s = max(spread_s / max(len(waiting), 1), 1 / MAX_RATE)
         due = 0.0
         while waiting or self._selector.get_map():
             began = time.monotonic()
@@ -81,7 +89,7 @@ class _Loop:
     def _start(self, target: Target) -> None:
         connection = socket.socket()
         connection.setblocking(False)  # noqa: FBT003 - the method has no keyword
-        if target.message:  # an application would log each reset
+        if target.exchange.message:  # an application would log each reset
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, silent_pods.RESET)
         attempt = _Attempt(target, connection, self._now)
         self._selector.register(connection, selectors.EVENT_WRITE, attempt)
@@ -94,14 +102,14 @@ class _Loop:
 
     def _send(self, attempt: _Attempt) -> None:
         try:
-            attempt.connection.send(attempt.target.message)
+            attempt.connection.send(attempt.target.exchange.message)
         except (ConnectionResetError, BrokenPipeError):
             self._end(attempt, RESET)
         except OSError:
             self._end(attempt, REFUSED)
         else:
             self._selector.modify(attempt.connection, selectors.EVENT_READ, attempt)
-            if not attempt.target.message:
+            if not attempt.target.exchange.message:
                 self._succeed(attempt)
 
     def _receive(self, attempt: _Attempt) -> None:
@@ -109,10 +117,10 @@ class _Loop:
             answer = attempt.connection.recv(1)
         except OSError:
             answer = b""
-        if answer:
+        if answer == attempt.target.exchange.answer:
             self._succeed(attempt)
         else:
-            self._end(attempt, RESET)
+            self._end(attempt, DAMAGED if answer else RESET)
 
     def _succeed(self, attempt: _Attempt) -> None:
         info = attempt.connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, TCP_INFO.size)

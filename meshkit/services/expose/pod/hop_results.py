@@ -13,6 +13,7 @@ REFUSED = "were refused"
 UNANSWERED = "timed out"
 RESET = "were reset or closed"
 SILENT = "opened, but got no answer"
+DAMAGED = "got a damaged answer"
 RESENT = "lost a packet"
 
 

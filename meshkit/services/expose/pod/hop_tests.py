@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from meshkit.base.pod.errors import QueryError
 from meshkit.services.expose.pod import hop_connections
-from meshkit.services.expose.pod.hop_connections import Target
+from meshkit.services.expose.pod.hop_connections import Exchange, Target
 from meshkit.services.expose.pod.hop_results import CALLING, HopsPage, Series
 from meshkit.services.expose.pod.names import MESH_PORT
 from meshkit.services.expose.pod.view import VALID_PORTS, Address, View
@@ -22,9 +22,10 @@ MAX_PODS = 10
 FULLY_TESTED_PODS = 4
 """More pods of an application share the connections of this many."""
 
-HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
+HTTP2_PREFACE = Exchange(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0", answer=b"\0")
 """Envoy answers with its settings, and counts no request (RFC 9113, section 3.4)."""
 
+TLS_HANDSHAKE = b"\x16"
 PADDING = [letter * 250 for letter in "abcdef"]
 """ALPN names that make a ClientHello fill a whole packet, which a path with a wrong MTU drops."""
 
@@ -49,7 +50,7 @@ def run(view: View, query: Mapping[str, str]) -> HopsPage:
         pods = _create_pod_targets(view, query.get("key", ""), count)
     proxies = _create_sibling_targets(view, *entrance, count)
     gateways = _parse_targets(query.get("gateways", ""), hello, count)
-    back = _parse_targets(query.get("back", ""), b"", count)
+    back = _parse_targets(query.get("back", ""), hello, count)
     targets = [*proxies.values(), *gateways.values(), *pods.values(), *back.values()]
     if sum(each.count for each in targets) > MAX_CONNECTIONS:
         raise QueryError("too many connections")
@@ -60,14 +61,13 @@ def run(view: View, query: Mapping[str, str]) -> HopsPage:
     )
 
 
-def _create_sibling_targets(view: View, port: int, message: bytes, count: int) -> dict[str, Target]:
-    """Return the other ready proxies, which also get this pod's share. A single proxy tests itself."""
-    hosts = [host for host, _ in view.find_proxies()]
-    others = [host for host in hosts if not _is_own_address(host)] or hosts
-    return {
-        f"{host}:{port}": Target([(host, port)], message, math.ceil(count * len(hosts) / len(others)))
-        for host in others
-    }
+def _create_sibling_targets(view: View, port: int, exchange: Exchange, count: int) -> dict[str, Target]:
+    """Return the ready proxies and this one. Only connections to the others pass the network, so they get more."""
+    hosts = {host for host, _ in view.find_proxies()}
+    own = set(filter(_is_own_address, view.proxy_addresses - {"127.0.0.1"}))
+    others = hosts - own
+    counts = {host: math.ceil(count * len(hosts) / len(others)) for host in others} | dict.fromkeys(own, count)
+    return {f"{host}:{port}": Target([(host, port)], exchange, number) for host, number in counts.items()}
 
 
 def _create_pod_targets(view: View, key: str, count: int) -> dict[str, Target]:
@@ -77,7 +77,7 @@ def _create_pod_targets(view: View, key: str, count: int) -> dict[str, Target]:
         return {}
     pods = view.find_endpoints(export)[:MAX_PODS]
     share = math.ceil(count * FULLY_TESTED_PODS / max(len(pods), FULLY_TESTED_PODS))
-    return {f"{host}:{port}": Target([(host, port)], b"", share) for host, port in pods}
+    return {f"{host}:{port}": Target([(host, port)], Exchange(), share) for host, port in pods}
 
 
 def _is_own_address(host: str) -> bool:
@@ -87,12 +87,12 @@ def _is_own_address(host: str) -> bool:
     return False
 
 
-def _parse_targets(text: str, message: bytes, count: int) -> dict[str, Target]:
+def _parse_targets(text: str, exchange: Exchange, count: int) -> dict[str, Target]:
     """Return targets for a list of ``HOST:PORT``, without those whose names don't resolve."""
     targets = {}
     for name in filter(None, text.split(",")):
         with suppress(OSError, UnicodeError):
-            targets[name] = Target(_resolve(name), message, count)
+            targets[name] = Target(_resolve(name), exchange, count)
     return targets
 
 
@@ -110,13 +110,13 @@ def _parse_number(text: str, valid: range) -> int:
     raise QueryError(f"expected a number from {valid[0]} to {valid[-1]}")
 
 
-def _create_hello(server_name: str) -> bytes:
+def _create_hello(server_name: str) -> Exchange:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.set_alpn_protocols(PADDING)
     sent = ssl.MemoryBIO()
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), sent, server_hostname=server_name).do_handshake()
-    return sent.read()
+    return Exchange(sent.read(), answer=TLS_HANDSHAKE)
 
 
 def _get_series(targets: Mapping[str, Target]) -> dict[str, Series]:

@@ -13,6 +13,7 @@ from typing import Any, TypedDict, Unpack
 
 from meshkit.services.expose.pod.consul_values import ConsulValues
 from meshkit.services.expose.pod.endings import Endings
+from meshkit.services.expose.pod.hop_results import Series
 from meshkit.services.expose.pod.outcomes import Failures
 from meshkit.services.expose.pod.peers import PeerReport
 from meshkit.services.expose.pod.record_sampling import Sampling
@@ -65,6 +66,7 @@ class Snapshot:
     failed_connections: Mapping[str, int] = field(default_factory=dict)
     """The number of Envoy's failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
+    entrance_tests: Sequence[dict[str, Series]] = ()
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
     envoy_fault: str = ""

@@ -3,6 +3,8 @@
 # Without the import of annotations, TypedDict can tell which keys are required.
 from typing import NotRequired, TypedDict
 
+from meshkit.services.expose.pod.hop_results import Series
+
 FAILING_SHARE = 0.2
 MIN_FAILURES = 3
 """A port is failing if at least this share and this number of its recent requests have failed."""
@@ -71,6 +73,8 @@ class ProxyStatus(TypedDict):
     """The limits that were reached in the last minute."""
     name_failures: NotRequired[dict[str, str]]
     """Why the names that callers use don't work, by called port."""
+    entrance_tests: NotRequired[list[dict[str, Series]]]
+    """The recent rounds of test connections to the proxies by ``HOST:PORT``, if any of them had a fault."""
     outcomes: NotRequired[dict[str, Outcomes]]
     """The called ports with recent failed or slow requests."""
     avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]

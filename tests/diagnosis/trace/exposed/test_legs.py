@@ -23,7 +23,7 @@ def list_replicas(entry, replicas):
 
 def list_later_parts(entry):
     if entry == Entry.RETURN:
-        return [Entry.LINK]
+        return [Entry.LINK, *PATH]
     return PATH[PATH.index(entry) + 1 :] if entry in PATH else []
 
 
@@ -34,7 +34,8 @@ def simulate(chance, replicas, faulty, share, how):
         passed = {target, *(chance.choice(list_replicas(each, replicas)) for each in list_later_parts(entry))}
         if passed.isdisjoint(faulty) or chance.random() >= share:
             return ""
-        return how if target in faulty else SILENT
+        is_first = target in faulty or (entry == Entry.RETURN and faulty == list_replicas(Entry.LINK, 1))
+        return how if is_first else SILENT
 
     found = []
     sent = -(-legs.ENOUGH // replicas)

@@ -20,7 +20,19 @@ LOGS = "{kubectl} logs -l meshkit.dev/proxy=true --all-containers --tail 50"
 APPLICATION_LOGS = "{kubectl} logs {application} --all-containers --tail 50"
 NAMESPACE_DELETED = "exposure_namespace_deleted"
 OPTIONAL_TASKS = frozenset(
-    {"dns", "jwt", "hosts", "services", "names", "applications", "counters", "cache", "registration", "objects"}
+    {
+        "dns",
+        "jwt",
+        "hosts",
+        "services",
+        "names",
+        "entrances",
+        "applications",
+        "counters",
+        "cache",
+        "registration",
+        "objects",
+    }
 )
 """The agent's tasks without which a proxy can start."""
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
+from meshkit.base.model.thresholds import is_breaking
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
@@ -14,7 +15,6 @@ from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.legs import Entry, Fault
 from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, RESET
-from meshkit.services.expose.pod.status import FAILING_SHARE
 
 HOPS: dict[Entry, Hop] = {
     Entry.CALLING_PROXY: "source sidecar",
@@ -41,12 +41,14 @@ def is_effect(evidence: ExposedEvidence, finding: Finding) -> bool:
     """Return whether a finding only shows that a single test has met the located fault."""
     fault = evidence.fault
     if not fault or fault.entry == Entry.APPLICATION:
-        return False
+        return finding.code in EFFECTS and any(
+            problem for each in _observe_latency(evidence) for problem in LATENCY.detect(each)
+        )
     if finding.code == "proxies_not_ready":  # a proxy also withdraws if its polls keep meeting another part's fault
-        return any(pod in finding.text for side, _ in evidence.sides for pod in side.withdrawn)
+        return any(side.withdrawn for side, hop in evidence.sides if hop == finding.hop)
     if finding.code in ("application_slow", "exposure_slow"):
         return fault.entry == Entry.SERVING_PROXY or not evidence.affected
-    if finding.code in ("application_refuses", "application_unreachable", "application_closes"):
+    if finding.code in ("application_refuses", "application_unreachable", "application_closes", "application_protocol"):
         return fault.entry == Entry.SERVING_PROXY
     return finding.code in EFFECTS
 
@@ -58,8 +60,13 @@ def _get_fault(evidence: ExposedEvidence, *entries: Entry) -> Fault | None:
 def _get_severity(evidence: ExposedEvidence) -> Severity:
     """Return how much callers suffer. Proxies retry other connections, but don't notice those that never arrive."""
     entrances = legs.select(evidence.legs, Entry.CALLING_PROXY)
-    is_closed = sum(each.failed for each in entrances) > FAILING_SHARE * legs.count_sent(entrances)
-    return "suspected" if is_closed or evidence.are_callers_failing or not evidence.succeeded else "warning"
+    if evidence.answer:  # a trace also tests the proxies that get no new calls
+        entrances = [each for each in entrances if {each.origin, each.target} <= set(evidence.source.ready)]
+    has_failed = bool(evidence.answer) and not evidence.succeeded
+    is_closed = is_breaking(sum(each.failed for each in entrances), legs.count_sent(entrances))
+    return (
+        "suspected" if is_closed or evidence.are_callers_failing or has_failed or evidence.is_unanswered else "warning"
+    )
 
 
 def _describe(fault: Fault, place: str) -> str:
@@ -89,6 +96,10 @@ def _report_pods(evidence: ExposedEvidence, fault: Fault, whole: str, fix_for_on
     )
 
 
+def _has_known_reason(_: ExposedEvidence, finding: Finding, other: Finding) -> bool:
+    return other.code in ("proxies_memory_limit", "proxies_connection_limit") and other.hop == finding.hop
+
+
 @CAUSES.add(
     "proxies_connections_failing",
     "connections to or from an exposure's proxies fail or are slow",
@@ -99,6 +110,7 @@ def _report_pods(evidence: ExposedEvidence, fault: Fault, whole: str, fix_for_on
     "{kubectl} get pods -l meshkit.dev/proxy=true -o wide",
     severity="suspected",
     rank=Rank.ROOT,
+    explained_by=_has_known_reason,
     is_about_callers=True,
 )
 def _detect_proxies(evidence: ExposedEvidence) -> Problems:
@@ -161,7 +173,7 @@ def _is_packet_loss(fault: Fault) -> bool:
 def _detect_link(evidence: ExposedEvidence) -> Problems:
     if (fault := _get_fault(evidence, Entry.LINK)) and not _is_packet_loss(fault):
         text = _describe(fault, f"{evidence.path.server.datacenter} from {evidence.path.caller.datacenter}")
-        if legs.is_faulty(legs.select(evidence.legs, Entry.RETURN)):
+        if legs.is_return_faulty(evidence.legs):
             text += "; connections in the other direction have faults too"
         elif not legs.select(evidence.legs, Entry.LINK):
             text += "; they could not bypass the source's gateways, which may be at fault instead"

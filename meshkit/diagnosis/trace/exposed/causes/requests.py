@@ -8,9 +8,9 @@ from dataclasses import replace
 
 from meshkit.base.kubernetes import get_name
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.base.model.thresholds import is_lossy
-from meshkit.diagnosis.trace.common.network import LATENCY
+from meshkit.base.model.thresholds import SLOW_STEP_S, is_lossy
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
+from meshkit.diagnosis.trace.exposed.causes import replicas
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
 from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, REQUESTS_FAILING, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
@@ -62,9 +62,9 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
 
 
 def _find_delays(evidence: ExposedEvidence) -> Problems:
-    slow = evidence.outcomes["slow"]
+    bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW and each.duration_s > SLOW_STEP_S]
+    slow = min(evidence.outcomes["slow"], round(sum(each.weight for each in bad)))
     if slow >= max(MIN_SLOW, MAX_SLOW * evidence.outcomes["requests"]) and not any(_find_failures(evidence)):
-        bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW]
         yield replace(_explain(evidence, f"{_count(evidence, slow)} were slow", bad), severity="warning")
 
 
@@ -100,7 +100,14 @@ def _find_stage(bad: Sequence[RecordedRequest]) -> Stage:
 
 
 def _is_explained(evidence: ExposedEvidence, finding: Finding, other: Finding) -> bool:
-    return bool(evidence.fault) or other.code == LATENCY.code or is_fault(evidence, finding, other)
+    is_located = other.code in {each.code for each in (*replicas.CAUSES, *replicas.SHARED_CAUSES)}
+    if is_located and finding.hop == "service" and _is_in_application(evidence):  # these are two faults
+        return other.hop in ("destination sidecar", "service")
+    return is_located or is_fault(evidence, finding, other)
+
+
+def _is_in_application(evidence: ExposedEvidence) -> bool:
+    return _find_stage([each for each in evidence.recent_requests if each.outcome == model.FAILED]) == model.APPLICATION
 
 
 @CAUSES.add(
@@ -122,7 +129,7 @@ def _detect_callers(evidence: ExposedEvidence) -> Problems:
     REQUESTS_FAILING,
     "the recent requests of callers have failed",
     symptom="callers get server errors or no responses, or their TCP connections close at once",
-    evidence="in the calling proxies, a fifth of the recent requests have failed; more than 1% is a warning",
+    evidence="in the calling proxies, more than 2% of the recent requests have failed; more than 1% is a warning",
     fix=LIST_REQUESTS,
     severity="suspected",
     rank=Rank.VAGUE,
@@ -136,7 +143,7 @@ def _detect_failed_requests(evidence: ExposedEvidence) -> Problems:
     "requests_slow",
     "the recent requests of callers are slow",
     symptom="requests succeed, but take much longer than usual",
-    evidence="in the calling proxies, 3% of the recent requests were slow for their port",
+    evidence="in the calling proxies, 3% of the recent requests took over 0.5 s, and much longer than usual",
     fix=LIST_REQUESTS,
     severity="warning",
     rank=Rank.VAGUE,

@@ -12,6 +12,7 @@ from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed import egress, legs
+from meshkit.diagnosis.trace.exposed.causes.federation import list_probed
 from meshkit.diagnosis.trace.exposed.causes.route import detect_wrong_import
 from meshkit.diagnosis.trace.exposed.causes.symptoms import NO_RESPONSE
 from meshkit.diagnosis.trace.exposed.collect import applications, connections, hop_tests, namespaces, records, requests
@@ -232,6 +233,6 @@ def _store_mesh_trace(evidence: ExposedEvidence, traced: tuple[Evidence, Diagnos
         here = evidence.path.caller.datacenter
         error = probed.find_error(API_SERVER, here) or probed.find_error(FORWARD, here)
         evidence = add_error(evidence, NETWORK, error or MeshkitError("the mesh probes opened no test connections"))
-    else:  # these findings say more about a dead path than its place
-        evidence = replace(evidence, legs=())
-    return replace(evidence, mesh=diagnosis)
+    evidence = replace(evidence, mesh=diagnosis)
+    is_explained = any(each.severity == "error" for each in list_probed(evidence))  # that says more than a place
+    return replace(evidence, legs=()) if is_explained else evidence

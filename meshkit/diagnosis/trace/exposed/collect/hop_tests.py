@@ -36,9 +36,8 @@ ENTRIES = {
         "pods": Entry.APPLICATION,
     },
 }
-CROSSING = frozenset({Entry.SOURCE_GATEWAY, Entry.LINK, Entry.RETURN})
-ROUND_TRIPS = 2
-"""The round trips until a test connection has its answer."""
+ROUND_TRIPS = {Entry.SOURCE_GATEWAY: 2, Entry.LINK: 2, Entry.RETURN: 4}
+"""The round trips between the clusters until a test connection has its answer."""
 
 Errors = dict[DataSource, MeshkitError]
 
@@ -113,18 +112,12 @@ class _Tests:
         for group in ENTRIES[role]:
             for address, series in page.get(group, {}).items():
                 is_public = address == self.public.get(self.evidence.path.server.datacenter)
-                leg = Leg(
-                    entry=ENTRIES[role]["public" if is_public else group],
-                    origin=origin,
-                    target=names.get(address.rpartition(":")[0], address),
-                    sent=len(series["times_s"]) + sum(series["faults"].values()),
-                    faults=series["faults"],
-                    rtt_s=series["rtt_s"],
-                )
-                yield leg, series
+                entry = ENTRIES[role]["public" if is_public else group]
+                target = names.get(address.rpartition(":")[0], address)
+                yield Leg.parse(entry, series, origin=origin, target=target), series
 
 
 def _add_slow(leg: Leg, series: Series, rtt_s: float) -> Leg:
-    limit_s = SLOW_STEP_S + (ROUND_TRIPS * rtt_s if leg.entry in CROSSING else 0)
+    limit_s = SLOW_STEP_S + ROUND_TRIPS.get(leg.entry, 0) * rtt_s
     slow = sum(took_s > limit_s for took_s in series["times_s"])
     return replace(leg, faults={**leg.faults, legs.SLOW: slow}) if slow else leg

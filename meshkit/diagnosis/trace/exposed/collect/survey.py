@@ -14,6 +14,7 @@ from meshkit.diagnosis.trace.exposed.collect import applications, connections, n
 from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.diagnosis.trace.exposed.collect.steps import CONCURRENT_CALLS, STEP_S, Paths, add_results
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
+from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.expose.planning.configs import get_identity
@@ -46,8 +47,24 @@ def read_paths(context: Context) -> Paths:
         for path in _list_paths(exposure)
         if {path.caller.datacenter, path.server.datacenter} <= known
     ]
-    found = read_gateways(context, read_proxies(context, paths))
+    found = read_gateways(context, list(map(_add_entrance_tests, read_proxies(context, paths))))
     return _read_applications(context, records.read(context, found, _has_bad_requests))
+
+
+def _add_entrance_tests(evidence: ExposedEvidence) -> ExposedEvidence:
+    """Add the tests that the calling proxies repeat by themselves."""
+    side = evidence.source
+    if side.silent or side.lost_nodes or evidence.path.port.protocol == "tcp":  # other causes explain their faults
+        return evidence
+    names = {pod.address: pod.name for pod in side.pods}
+    legs = [
+        replace(Leg.parse(Entry.CALLING_PROXY, series, origin=origin, target=target), round=age)
+        for origin, page in side.pages.items()
+        for age, results in enumerate(reversed(page.get("entrance_tests", ())))
+        for address, series in results.items()
+        if (target := names.get(address.rpartition(":")[0]))
+    ]
+    return replace(evidence, legs=legs)
 
 
 def _has_bad_requests(evidence: ExposedEvidence) -> bool:

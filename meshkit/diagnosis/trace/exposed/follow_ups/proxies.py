@@ -101,13 +101,14 @@ def explain_departure(subject: Subject) -> Conclusion | None:
     return network.explain_policies(subject.kube, subject.proxies, gateways, GATEWAY_CONTAINER_PORT)
 
 
-def explain_arrival(subject: Subject) -> Conclusion | None:
+def explain_arrival(
+    subject: Subject, otherwise: str = "look for problems of the gateways and the servers: meshkit check --deep"
+) -> Conclusion | None:
     """Evaluate the NetworkPolicies in front of the destination's proxies."""
     evidence = subject.evidence
     there = evidence.path.server.datacenter
     clients = evidence.gateway_pods.get(there, ()) if evidence.path.crosses else subject.proxies
     servers = list_manifests(evidence.destination.pods)
-    otherwise = "look for problems of the gateways and the servers: meshkit check --deep"
     return network.explain_policies(subject.context.kube[there], clients, servers, MESH_PORT, otherwise)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from meshkit.base.kubernetes import get_name
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION, Finding
@@ -40,4 +41,5 @@ class Subject:
         if self.finding.hop != "service":
             return self.proxies
         application = self.evidence.application
-        return application.find_pods(self.evidence.affected) or list(application.pods)
+        named = [pod for pod in application.pods if f" {get_name(pod)} " in self.finding.fix]
+        return named or application.find_pods(self.evidence.affected) or list(application.pods)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from functools import partial
 
 from meshkit.clusters.backends.base.kube import Ref
@@ -37,12 +38,21 @@ def _explain_delay(subject: Subject) -> Conclusion | None:
     return pods.explain_throttling(subject.kube, subject.pods[: logs.MAX_PODS])
 
 
+def _explain_blocked_path(subject: Subject) -> Conclusion | None:
+    """Return the NetworkPolicy that blocks the path, if there is one."""
+    at_source = replace(subject, finding=replace(subject.finding, hop="source sidecar"))
+    found = proxies.explain_departure(at_source) or proxies.explain_arrival(at_source, otherwise="")
+    return found if found and found.fix else None
+
+
 def _quote_log(subject: Subject, pattern: str = "") -> Conclusion | None:
     return logs.quote_problem(subject.kube, subject.pods, pattern)
 
 
 def _quote_application(subject: Subject) -> Conclusion | None:
     """Replace the advice to read a log that is empty. This must be the last step, because a fix ends the steps."""
+    if subject.finding.hop != "service":
+        return None
     fix = f"list the failed and slow requests: meshkit traffic {subject.evidence.path.exposure.full_name} --requests"
     is_about_log = " logs " in subject.finding.fix
     return logs.quote_problem(subject.kube, subject.pods, otherwise=fix if is_about_log else "")
@@ -57,11 +67,13 @@ STEPS: dict[str, Sequence[Callable[[Subject], Conclusion | None]]] = {
     "application_unreachable": (application.explain_policies,),
     "caller_egress_denied": (proxies.allow_egress,),
     "exposure_slow": (_explain_delay,),
+    "gateway_connections_failing": (_explain_blocked_path,),
     "import_unreachable": (proxies.explain_import,),
     "jwt_keys_missing": (partial(proxies.quote_task, "jwt", "correct this error, or pass the keys with --jwt-keys"),),
     "proxies_certificate_expired": (partial(proxies.quote_task, "consul", ""), proxies.explain_consul),
     "proxies_config_rejected": (partial(_quote_log, pattern="rejected"),),
     "proxies_connection_closed": (limits.explain_proxies, limits.explain_gateways),
+    "proxies_connections_failing": (_explain_blocked_path,),
     "proxies_consul_failed": (proxies.explain_consul,),
     "proxies_envoy_silent": (_explain_delay,),
     "proxies_no_response": (proxies.compare_callers, proxies.explain_departure, proxies.explain_arrival),

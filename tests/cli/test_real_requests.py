@@ -1,0 +1,68 @@
+"""Test that the callers' requests decide the verdict of ``status`` and ``trace``, although the test request works."""
+
+import json
+
+import pytest
+
+from cli import test_trace_exposures
+from cli.test_verdict import KEY
+from meshkit.services.expose.requests import reader
+from meshkit.services.expose.requests.model import Record, RecordedRequest
+
+shop = test_trace_exposures.shop
+GOOD = {"at": 0, "key": KEY, "source": "aks", "destination": "eks", "outcome": "ok", "method": "GET", "path": "/"}
+TOTAL = 300
+
+
+@pytest.fixture
+def diagnose(shop, monkeypatch):
+    """Return a function that records some bad requests among good ones, and returns the result of the trace."""
+
+    def run(number, exit_code, **fields):
+        bad = RecordedRequest(**GOOD | {"outcome": "failed", "stage": "application"} | fields)
+        good = RecordedRequest(**GOOD, pod="web-1", caller="cart-1")
+        record = Record((*[bad] * number, *[good] * (TOTAL - number)))
+        monkeypatch.setattr(reader, "read", lambda *_, **__: record)
+        failed = 0 if bad.outcome == "slow" else number
+        outcomes = {"requests": TOTAL, "failed": failed, "unanswered": 0, "slow": number - failed, "period_s": 22}
+        shop.proxies.status["outcomes"] = {KEY: outcomes | {"by_callers": failed if bad.stage == "caller" else 0}}
+        traced = json.loads(shop.run("trace aks/web eks/shop/api -o json", code=exit_code).out)
+        problems = json.loads(shop.run("status -o json", code=exit_code).out)["problems"]
+        assert not traced["cause"] or traced["cause"]["code"] in [each["code"] for each in problems]
+        return traced
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("fields", "code", "hop", "words"),
+    [
+        ({"path": "/orders", "status": 500}, "requests_failing", "service", "GET /orders, status 500"),
+        ({"pod": "web-7", "node": "n2"}, "requests_failing", "service", "all 15 went to pod web-7 on node n2"),
+        ({"caller": "cart-2"}, "caller_requests_failing", "lookup", "all 15 came from pod cart-2"),
+        ({"caller": "cart-2", "stage": "between"}, "requests_failing", "network", "between the proxies"),
+    ],
+)
+def test_small_share_of_failures_breaks_path_at_their_place(diagnose, fields, code, hop, words):
+    found = diagnose(15, exit_code=1, **fields)
+
+    assert (found["verdict"], found["cause"]["code"], found["first_broken"]) == ("broken", code, hop)
+    assert words in found["cause"]["evidence"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [({"stage": "caller"}, "caller_requests_failing"), ({"outcome": "slow", "duration_s": 2}, "requests_slow")],
+)
+def test_cancelled_and_slow_requests_are_warnings(diagnose, fields, code):
+    found = diagnose(15, exit_code=0, **fields)
+
+    assert (found["verdict"], found["cause"]["code"]) == ("degraded", code)
+
+
+def test_application_passes_only_after_enough_real_requests(shop, diagnose):
+    idle = json.loads(shop.run("trace aks/web eks/shop/api -o json").out)
+    busy = diagnose(1, exit_code=0)
+
+    assert [each["verdict"] for each in (idle, busy)] == ["healthy", "healthy"]
+    assert [each["hops"][-1]["verdict"] for each in (idle, busy)] == ["unknown", "passes"]
