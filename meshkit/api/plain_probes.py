@@ -18,11 +18,11 @@ from meshkit.clusters.contexts import find_context
 from meshkit.clusters.session import AnySession
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.cluster_features import read_features
-from meshkit.probes.control import regions, run_reports, runs
+from meshkit.probes.control import regions
 from meshkit.probes.control.credentials import Credentials
 from meshkit.probes.evaluation.layers import NETWORK
-from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.plain import agents, load_balancers, routes, settings
+from meshkit.probes.plain.prepared_run import PreparedRun
 from meshkit.probes.plain.settings import AUTO, PODS, PUBLIC, AgentSettings
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
 from meshkit.probes.pod import responder
@@ -42,30 +42,6 @@ class PlainRun:
     timing: Pace
     agents: AgentSettings
     expect: Sequence[str] = ()
-
-
-@dataclass(frozen=True)
-class PreparedRun:
-    """Agents that are ready to probe. ``missing`` contains the reason for each cluster without an agent."""
-
-    session: AnySession
-    plan: runs.ProbePlan
-    missing: Mapping[str, str]
-
-    def run(self, length: runs.RunLength, *, on_windows: runs.OnWindows) -> ProbeReport:
-        """Send the probes, and return the report."""
-        began = time.time()
-        plan = self.plan
-
-        def report(windows: Sequence[Summary], lost: Mapping[str, str]) -> ProbeReport:
-            expected = runs.get_expectations(plan)
-            missing = {**self.missing, **lost}
-            return run_reports.create_report(
-                "", windows, expected, began=began, missing=missing, floors=plan.floors, notes=plan.notes
-            )
-
-        with runs.report_interruption(report):
-            return report(*runs.collect_windows(self.session, plan, length, on_windows=on_windows))
 
 
 def probe(caller: Caller, run: PlainRun) -> ProbeReport:

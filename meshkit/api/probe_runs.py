@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.api.exposure_probes import single_runs
+from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
 from meshkit.base.events import Finished, Note, Observer, Progress, Started, ignore
 from meshkit.base.model.federation import Federation
 from meshkit.mesh.federation.caller import Caller
@@ -43,10 +44,13 @@ INTENTIONS_COUNT = 3
 def prepare(
     caller: Caller, choice: FederationChoice, wanted: ProbeRequest, timing: Pace, expect: Sequence[str] = ()
 ) -> Iterator[tuple[Context, ProbeSpec]]:
-    """Check a request against the federation's datacenters, then connect to them."""
+    """Connect to the federation's datacenters, and check a request against them."""
     found, state = _find_federation(caller, choice, wanted)
-    spec = create_spec(wanted, [dc.name for dc in found.datacenters], timing, expect)
     with caller.connect(found, state) as context:
+        spec: ProbeSpec | None = single_runs.find_spec(context, wanted, timing, expect)
+        if spec is None:
+            spec = create_spec(wanted, [dc.name for dc in found.datacenters], timing, expect)
+            single_runs.warn_of_policies(context, (spec,))
         yield context, spec
 
 
@@ -63,6 +67,9 @@ def run_probes(
     context: Context, wanted: Sequence[ProbeSpec], timing: Pace, view: MeshView | None = None
 ) -> ProbeReport:
     """Run probes, and report their progress. Without a ``view`` of the mesh, discover the mesh first."""
+    if wanted and isinstance(wanted[0], single_runs.CallerSpec):
+        with single_runs.start_agents(context, wanted[0]) as prepared:
+            return run_with_progress(context.observe, prepared.plan, timing, prepared.run)
     plan = targets.resolve_probes(context, wanted, view)
     return run_with_progress(context.observe, plan, timing, partial(mesh_runs.run_probes, context, plan))
 
@@ -113,6 +120,11 @@ def run_matrix(context: Context, spec: ProbeSpec, timing: Pace) -> ProbeReport:
 def watch(context: Context, spec: ProbeSpec, show: runs.OnWindows) -> None:
     """Probe until Ctrl-C, without progress events, which would disturb a live view."""
     quiet = replace(context, observe=ignore)
+    if isinstance(spec, single_runs.CallerSpec):
+        with single_runs.start_agents(quiet, spec) as prepared:
+            lost = prepared.run(runs.RunLength(), on_windows=show).missing
+        reasons = "; ".join(f"{name}: {why}" for name, why in lost.items())
+        raise UnreachableError(f"the probes have ended: {reasons}", hint="run the command again")
     mesh_runs.run_probes(quiet, targets.resolve_probes(quiet, (spec,)), runs.RunLength(), on_windows=show)
 
 

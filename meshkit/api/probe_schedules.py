@@ -5,12 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 
+from meshkit.api.exposure_probes import entries, single_runs
 from meshkit.api.results import Result
 from meshkit.base.compatibility.command_line import create_notifier
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.federation import Federation
 from meshkit.clusters import deletion_plans
 from meshkit.mesh.federation import lock
 from meshkit.mesh.federation.caller import Caller
@@ -30,11 +32,18 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
     """Show the schedule in a probes.yaml or the default one, ask for confirmation and install it."""
     found, state = choice.find(caller)
     names = tuple(dc.name for dc in found.datacenters)
-    loaded = load_schedule(caller, file, names, by)
+
+    @cache
+    def read_federation() -> Federation:
+        with caller.connect(found, state) as reading:
+            return single_runs.read_federation(reading)
+
+    loaded = load_schedule(caller, file, names, by, partial(entries.expand, read_federation))
     wanted = loaded.entries
 
     def ask() -> None:
         show_schedule(caller, loaded, names)
+        single_runs.warn_of_policies(context, wanted)
         if not dry_run:
             caller.confirm(f"run these probes in {', '.join(names)}?")
 
@@ -51,9 +60,11 @@ def schedule(caller: Caller, choice: FederationChoice, file: str, *, by: str = "
     return Result(found, (StepResult("schedule", time.monotonic() - began, changes),), datacenters=names)
 
 
-def load_schedule(caller: Caller, file: str, names: Sequence[str], by: str) -> ScheduleSpec:
+def load_schedule(
+    caller: Caller, file: str, names: Sequence[str], by: str, expand: probes.Expand = dict
+) -> ScheduleSpec:
     """Return the schedule in a probes.yaml, or the default one. With ``by``, its entries also run from nodes."""
-    loaded = probes.load(file, names, create_notifier(caller.say)) if file else ScheduleSpec((probes.DEFAULT,))
+    loaded = probes.load(file, names, create_notifier(caller.say), expand) if file else ScheduleSpec((probes.DEFAULT,))
     return replace(loaded, entries=node_entries.apply_by(loaded.entries, by))
 
 

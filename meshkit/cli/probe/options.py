@@ -52,8 +52,8 @@ class Selection(DatacenterOptions):
         str,
         typer.Argument(
             metavar="[SOURCE]",
-            help="Source: a datacenter (aks), a service (aks/frontend), or local for this machine "
-            "(default: all datacenters).",
+            help="Source: a datacenter (aks), a service (aks/frontend), a namespace that calls an exposure "
+            "(aks/shop), or local for this machine (default: all datacenters).",
             autocompletion=completion.sources,
         ),
     ] = ""
@@ -61,8 +61,8 @@ class Selection(DatacenterOptions):
         str,
         typer.Argument(
             metavar="[DESTINATION]",
-            help="Destination: a datacenter (eks), a service (eks/backend), host:port or a URL "
-            "(default: all datacenters).",
+            help="Destination: a datacenter (eks), a service (eks/backend), an exposure or export (eks/shop/web), "
+            "host:port or a URL (default: all datacenters).",
             autocompletion=completion.datacenters,
         ),
     ] = ""
@@ -81,6 +81,9 @@ class Selection(DatacenterOptions):
             metavar="KEY=VALUE", help="Field of the mechanism, such as port=5432 or auth.bearer.env=TOKEN. Repeatable."
         ),
     ] = field(default_factory=list)
+    path: Annotated[
+        str, typer.Option("--path", metavar="PATH", help="Path of HTTP requests to an exposure or export (default: /).")
+    ] = ""
     layers: Annotated[
         list[str],
         typer.Option(
@@ -108,7 +111,11 @@ class Selection(DatacenterOptions):
     @property
     def settings(self) -> dict[str, Any]:
         """Return the other options by name."""
-        return {"mechanism": self.mechanism, "target": self.target, "layers": self.layers, "identity": self.identity}
+        if self.path and not any("/" in each and "://" not in each for each in self.ends[1]):
+            raise UsageError("--path applies only to exposures and exports", hint="use a URL as the destination")
+        mechanism = self.mechanism or ("http" if self.path else "")
+        target = [*self.target, f"url={self.path}"] if self.path else self.target
+        return {"mechanism": mechanism, "target": target, "layers": self.layers, "identity": self.identity}
 
 
 @dataclass(frozen=True)

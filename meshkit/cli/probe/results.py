@@ -31,7 +31,8 @@ def results(
 ) -> None:
     """Show the outages and the results of scheduled probes from all clusters. The command changes nothing.
 
-    Each outage has its start and end, its paths, the lowest failing layer, and what changed nearby.
+    Each outage has its start and end, its paths, the lowest failing layer, and what changed nearby. Callers'
+    failing requests to exposures and exports are outages too. Without --slo, the exit code is 1 while they last.
 
     The exit code is 1 if an expectation isn't met, or if a probe has failed and loss, refused or --slo doesn't allow
     that. Without expectations, the exit code is 1 if a path is down now, or if a probe has failed every time between

@@ -17,10 +17,11 @@ def run(
     clusters: AnyClusters,
     agents: AgentOptions,
 ) -> None:
-    """Probe all layers between datacenters, a service through the mesh, or any address.
+    """Probe all layers between datacenters, a service through the mesh, an exposure, or any address.
 
     Agents in the clusters send the probes. To send them from this machine, use local as the source. With --mechanism
-    path, the default is one probe with a timeout of 15s. Clusters without a federation get temporary pods.
+    path, the default is one probe with a timeout of 15s. Clusters without a federation get temporary pods, and so does
+    a namespace that calls an exposure or export.
 
     Without --count or --for, a server that can block repeated connections, such as MySQL or sshd, gets one probe.
 
@@ -39,6 +40,7 @@ def run(
       meshkit probe run --tag env=prod --to db.internal.example:5432
       meshkit probe run aks eks --for 60s --rate 50 --expect 'p99<120ms, loss<0.1%'
       meshkit probe run aks/frontend eks/backend
+      meshkit probe run aks/shop eks/shop/web --path /health
       meshkit probe run aks db.internal.example:5432 --count 100
       meshkit probe run aks db.internal.example:5432 --by node
       meshkit probe run aks postgres://app@db.internal.example/shop

@@ -15,6 +15,7 @@ from meshkit.base.config import file
 from meshkit.base.config.duration import format_duration
 from meshkit.base.config.problem import Problem, Where, create_usage_error
 from meshkit.base.config.wording import describe_unknown, format_value
+from meshkit.base.errors import UsageError
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (
@@ -39,9 +40,15 @@ WITHOUT_CERTIFICATE = frozenset({"tcp", "udp", "icmp", "path", "dns", "mysql"})
 _FOR_CERTIFICATES = "use a tls probe, which also supports starttls"
 _EXAMPLE = "show an example: meshkit probe schedule --help"
 
+Expand = Callable[[Mapping[str, Any]], Mapping[str, Any]]
+"""A function that replaces the name of an exposure in an entry with its address, or raises UsageError."""
+
 
 def load(
-    path: Path | str, datacenters: Sequence[str], notify: Callable[[str, str], None] = lambda *_: None
+    path: Path | str,
+    datacenters: Sequence[str],
+    notify: Callable[[str, str], None] = lambda *_: None,
+    expand: Expand = dict,
 ) -> ScheduleSpec:
     """Read a probes.yaml, or standard input for ``-``. Raise UsageError with all problems and their lines.
 
@@ -49,8 +56,10 @@ def load(
     """
     name, read = file.read(path, _EXAMPLE)
     rename_probe_keys(read.data, read.lines, notify)
+    refusals = _expand_entries(read.data, expand)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
-    problems = [*read.problems, *problems]
+    refused = {each.where[:2] for each in refusals}
+    problems = [*read.problems, *refusals, *(each for each in problems if each.where[:2] not in refused)]
     if problems:
         raise file.create_error(name, read, problems, _EXAMPLE)
     return wanted
@@ -67,6 +76,20 @@ def from_arguments(
     if problems:
         raise create_usage_error("arguments", problems, _format_problem, hint)
     return wanted[0]
+
+
+def _expand_entries(data: Any, expand: Expand) -> list[Problem]:
+    """Replace the entries in place, and return the problems of those that can't be expanded."""
+    entries = data.get("probes") if isinstance(data, Mapping) else None
+    if not isinstance(entries, list):
+        return []
+    problems = []
+    for place, entry in enumerate(entries):
+        try:
+            entries[place] = expand(entry) if isinstance(entry, Mapping) else entry
+        except UsageError as error:
+            problems.append(Problem(("probes", str(place), "to"), format_one_line(error.text), error.hint))
+    return problems
 
 
 def _validate(data: Any, datacenters: Sequence[str], *, scheduled: bool) -> tuple[ScheduleSpec, list[Problem]]:

@@ -23,6 +23,8 @@ from meshkit.probes.control.regions import detect_region, get_min_rtts
 
 T = TypeVar("T")
 Address = tuple[str, int]
+PROXIES_PREFIX = "meshkit-ns-"
+"""The start of the generated services of exposures' proxies."""
 TIMEOUT_S = 8.0
 """The timeout in seconds for reading data from a cluster.
 
@@ -55,8 +57,11 @@ class MeshView:
         if catalog is None or service in catalog:
             return
         elsewhere = sorted(name for name, services in self.catalogs.items() if service in services)
-        names = ", ".join(sorted(s for s in catalog if not s.endswith("-sidecar-proxy")))
+        proxies = {name for name in catalog if name.startswith(PROXIES_PREFIX)}
+        names = ", ".join(sorted(name for name in catalog - proxies if not name.endswith("-sidecar-proxy")))
         hint = f"use one of these services: {names}"
+        if proxies:
+            hint += f". For an exposure, use {datacenter}/NAMESPACE/{service} as the destination, or in the key to"
         if elsewhere:
             hint = f"use a datacenter that has the service: {', '.join(elsewhere)}"
         raise UsageError(f"the catalog of {datacenter} has no service {service}", hint=hint)

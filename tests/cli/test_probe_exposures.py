@@ -1,0 +1,89 @@
+"""Test probes that name an exposure or an export."""
+
+from dataclasses import replace
+
+import pytest
+
+from cli import test_trace_exposures
+from meshkit.api.exposure_probes import entries, imports
+from meshkit.base.errors import UsageError
+from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
+from meshkit.base.model.shared_exposure import STANDARD_ZONE, SharedExposure, list_shared_places
+from meshkit.mesh.federation.probe_targets import mesh_schedules
+from meshkit.probes.control import runs
+from meshkit.probes.plain.agents import Agent
+from meshkit.probes.plain.temporary_agents import TemporaryAgents
+
+shop = test_trace_exposures.shop
+
+URL = "http://api.web.svc:8080/"
+ADMIT = "expose create eks/shop/backend --as api --allow-namespace consul"
+PORTS = (ExposedPort("http", 80, "http"), ExposedPort("db", 5432, "tcp"), ExposedPort("other", 7000, "tcp"))
+
+
+def test_run_starts_in_a_namespace_that_may_call(shop, monkeypatch):
+    sent = []
+
+    def collect(session, plan, *_, **__):
+        for probe in (each for each in plan.probes["aks"] if each.series.probe == "http"):  # expose also sends probes
+            sent.append((session.get_cluster("aks").namespace, plan.pods, str(probe.series), probe.target.url))
+        return [], {}
+
+    monkeypatch.setattr(TemporaryAgents, "start", lambda *_: Agent("temporary", "", {}, {}))
+    monkeypatch.setattr(runs, "collect_windows", collect)
+    for words in ("aks/web eks/shop/api", "aks eks/api", "--to eks/shop/backend:8080", "aks aks/web/api"):
+        shop.run(f"probe run {words}")
+        assert sent.pop() == ("web", {"aks": "temporary"}, "aks to eks/shop/api: http", URL)
+    assert "the probes have ended" in shop.run("probe watch aks eks/api", 3).err
+    assert "--allow-namespace other" in shop.run("probe run aks/other eks/shop/api", 2).err
+    assert "neither exposed nor exported" in shop.run("probe run aks eks/shop/missing", 2).err
+
+    shop.run(ADMIT)
+    shop.run("probe run aks eks/api --path /orders")
+    assert sent.pop() == ("consul", {}, "aks to eks/shop/api: http", f"{URL}orders")
+
+
+def test_schedule_names_the_command_that_admits_the_mesh_probe(shop, tmp_path, monkeypatch):
+    installed = []
+    monkeypatch.setattr(mesh_schedules, "deploy_schedule", lambda _, spec: installed.extend(spec.entries))
+    by_name = tmp_path / "name.yaml"
+    by_name.write_text("probes: [{name: orders, from: aks/web, to: eks/shop/api, http: {url: /orders}}]")
+    by_url = tmp_path / "url.yaml"
+    by_url.write_text(f"probes: [{{name: orders, from: aks, to: eks, http: {{url: '{URL}orders'}}}}]")
+
+    assert ADMIT in shop.run(f"probe schedule -y -f {by_name}", 2).err
+    assert ADMIT in shop.run(f"probe schedule -y -f {by_url}").err
+    shop.run(ADMIT)
+    for file in (by_name, by_url):
+        assert "NetworkPolicy" not in shop.run(f"probe schedule -y -f {file}").err
+    assert installed == installed[:1] * 3
+
+
+def test_export_needs_its_annotation(world):
+    callers = list_shared_places(["aks"])
+    export = SharedExposure("web_shop", "shop", "web", (Source("eks"),), callers, PORTS, ("shop", "ads"), alias="web")
+    export = replace(export, zone=STANDARD_ZONE)
+    federation = replace(world.context().federation, exports=(export,))
+
+    ((origin, found),) = imports.find(federation, [], "eks/shop/web:80").items()
+
+    assert (str(origin), found.host) == ("aks/shop", "web.shop.svc.clusterset.local")
+    assert found.has_address(f"{found.host}.", 80)
+    assert not found.has_address("web.shop.svc", 80)
+    with pytest.raises(UsageError) as caught:
+        entries.expand(lambda: federation, {"to": "eks/shop/web:80"})
+    assert caught.value.hint.endswith("serviceexport web meshkit.dev/allow-namespaces=ads,consul")
+
+
+def test_probe_must_reach_one_port_of_the_application(world):
+    exposure = Exposure("web", "shop", "web", (Source("eks"),), (Place("aks", "shop"),), PORTS, ("consul",))
+    federation = replace(world.context().federation, exposures=(exposure,))
+
+    def expand(destination):
+        return entries.expand(lambda: federation, {"to": destination})
+
+    assert expand("eks/web:5432")["postgres"] == {"host": "web.shop.svc", "port": 5432}
+    with pytest.raises(UsageError, match="ends at the calling proxy"):
+        expand("eks/web:7000")
+    with pytest.raises(UsageError, match="several"):
+        expand("eks/web")
