@@ -13,6 +13,7 @@ from meshkit.probes.evaluation.layers import Link, links, order
 from meshkit.probes.evaluation.slo import Budget
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.outages.outage import Outage, index_by_series
+from meshkit.probes.outages.records import REQUESTS, Episode
 from meshkit.probes.series import Series
 
 TargetState = Literal["up", "path down", "target down", "unknown"]
@@ -121,6 +122,13 @@ class ProbeReport:
         episodes = (each for outage in self.outages if outage.kind == "down" for each in outage.episodes)
         return frozenset(each.series for each in episodes if each.noticed and not each.ended)
 
+    @cached_property
+    def failing_requests(self) -> tuple[Episode, ...]:
+        """The critical episodes of real requests that still last. With an objective, only the probes count."""
+        episodes = (each for outage in self.outages for each in outage.all_episodes if not each.ended)
+        failing = tuple(each for each in episodes if (each.series.probe, each.kind) == (REQUESTS, "down"))
+        return () if self.budgets else failing
+
     @property
     def silent(self) -> tuple[Series, ...]:
         """Series without expectations that are down now, or whose probes all failed or were all skipped."""
@@ -149,6 +157,7 @@ class ProbeReport:
     def succeeded(self) -> bool:
         """Whether the probes succeeded.
 
-        That means that all expectations are met, all datacenters have results and no series is ``silent``.
+        That means that all expectations are met, all datacenters have results, no series is ``silent``, and no real
+        requests are failing.
         """
-        return not self.unmet and not self.missing
+        return not self.unmet and not self.missing and not self.failing_requests

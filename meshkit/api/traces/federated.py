@@ -68,7 +68,7 @@ def trace_exposure(context: Context, paths: Sequence[ExposedPath], options: Trac
     found = exposed_follow_ups.conclude(context, trace_ports(context, paths, Request(options.path, options.headers)))
     pairs = {(each.caller.datacenter, each.server.datacenter) for each in paths}
     _require_permissions(found)
-    found = outages.add_for_mesh(context, found, pairs, paths[0].exposure.name)
+    found = outages.add_for_exposure(context, found, pairs, paths[0].exposure)
     return replace(found, took_s=context.clock.monotonic() - began)
 
 

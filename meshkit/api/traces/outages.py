@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
 from meshkit.base.errors import ForbiddenError
+from meshkit.base.model.exposure import Exposure
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import call_all, call_each
@@ -17,9 +18,9 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control import agent_reader, outage_records
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK
 from meshkit.probes.outages import texts
-from meshkit.probes.outages.addresses import get_namespace
+from meshkit.probes.outages.addresses import get_namespace, is_service
 from meshkit.probes.outages.grouping import find_outages
-from meshkit.probes.outages.records import Episode, Records
+from meshkit.probes.outages.records import AVOIDED_PODS, Episode, Records
 from meshkit.probes.plain.settings import SCHEDULE_NAMESPACE
 
 PERIOD_S = 86_400.0
@@ -27,16 +28,45 @@ MAX_OUTAGES = 3
 TIMEOUT_S = 5.0
 
 
-def add_for_mesh(context: Context, found: Diagnosis, pairs: Collection[tuple[str, str]], service: str) -> Diagnosis:
+Pairs = Collection[tuple[str, str]]
+IsOnPath = Callable[[Episode], bool]
+
+
+def add_for_mesh(context: Context, found: Diagnosis, pairs: Pairs, service: str) -> Diagnosis:
     """Add the outages of the layers and of a service, between these sources and destinations."""
 
+    def is_for_service(episode: Episode) -> bool:
+        series = episode.series
+        return (series.source, series.destination) in pairs and series.service == service
+
+    return _add_with_layers(context, found, pairs, is_for_service)
+
+
+def add_for_exposure(context: Context, found: Diagnosis, pairs: Pairs, exposure: Exposure) -> Diagnosis:
+    """Add the outages of the layers, of an exposure's real requests and pods, and of the probes of its address."""
+    sources = {source for source, _ in pairs}
+
+    def is_for_service(episode: Episode) -> bool:
+        series = episode.series
+        if series.source not in sources and series.probe != AVOIDED_PODS:
+            return False
+        if episode.is_from_proxies:
+            return series.service == exposure.full_name
+        callers = [exposure.get_origin(each).namespace for each in exposure.callers if each.datacenter == series.source]
+        return is_service(episode.host, exposure.hostname, callers)
+
+    return _add_with_layers(context, found, pairs, is_for_service)
+
+
+def _add_with_layers(context: Context, found: Diagnosis, pairs: Pairs, is_for_service: IsOnPath) -> Diagnosis:
     def is_on_path(episode: Episode) -> bool:
         series = episode.series
-        return (series.source, series.destination) in pairs and (series.probe in LAYERS or series.service == service)
+        return (series.source, series.destination) in pairs if series.probe in LAYERS else is_for_service(episode)
 
     clusters = [dc for dc in context.clusters if any(dc.name in pair for pair in pairs)]
     records, unread = _read(context, clusters)
-    return _add(replace(found, unavailable=found.unavailable + unread), records, is_on_path, has_mesh=True)
+    lines = _list_newest(_describe(records, is_on_path, has_mesh=True))
+    return replace(found, unavailable=found.unavailable + unread, recent_outages=lines)
 
 
 def add_for_address(session: AnySession, found: Diagnosis, source: str, address: tuple[str, int]) -> Diagnosis:
@@ -48,12 +78,13 @@ def add_for_address(session: AnySession, found: Diagnosis, source: str, address:
     contexts = {source, *(each.context for each in found.services)}
     namespaces = (SCHEDULE_NAMESPACE, DEFAULT_NAMESPACE)
     groups = [[PlainCluster(each, each, namespace) for each in sorted(contexts)] for namespace in namespaces]
+    starts: dict[str, float] = {}
     for namespace, (records, unread) in zip(namespaces, call_each(partial(_read, session), groups), strict=True):
         found = replace(found, unavailable=tuple(dict(found.unavailable + unread).items()))
         names = contexts | {each.series.source for each in records.episodes}
         is_on_path = partial(_is_for_address, address=address, services=services, clusters=names)
-        found = _add(found, records, is_on_path, has_mesh=namespace == DEFAULT_NAMESPACE)
-    return found
+        starts |= _describe(records, is_on_path, has_mesh=namespace == DEFAULT_NAMESPACE)
+    return replace(found, recent_outages=_list_newest(starts))
 
 
 def _is_for_address(
@@ -85,10 +116,15 @@ def _read(session: AnySession, clusters: Sequence[Cluster]) -> tuple[Records, tu
     return Records.join(list(found.values())), unread
 
 
-def _add(found: Diagnosis, records: Records, is_on_path: Callable[[Episode], bool], *, has_mesh: bool) -> Diagnosis:
+def _describe(records: Records, is_on_path: IsOnPath, *, has_mesh: bool) -> dict[str, float]:
+    """Return the line and the start of each outage on a path."""
     now = time.time()
     outages = [each for each in find_outages(records, now - PERIOD_S) if any(map(is_on_path, each.all_episodes))]
-    lines = [texts.describe(each, now, has_mesh=has_mesh) for each in reversed(outages[-MAX_OUTAGES:])]
-    if len(outages) > MAX_OUTAGES:
-        lines.append(f"{len(outages) - MAX_OUTAGES} more in the last day, which meshkit probe results lists")
-    return replace(found, recent_outages=(*found.recent_outages, *lines))
+    return {texts.describe(each, now, has_mesh=has_mesh): each.began for each in outages}
+
+
+def _list_newest(starts: Mapping[str, float]) -> tuple[str, ...]:
+    lines = sorted(starts, key=starts.__getitem__, reverse=True)[:MAX_OUTAGES]
+    if len(starts) > MAX_OUTAGES:
+        lines.append(f"{len(starts) - MAX_OUTAGES} more in the last day, which meshkit probe results lists")
+    return tuple(lines)

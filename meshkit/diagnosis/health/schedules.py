@@ -20,6 +20,7 @@ from meshkit.probes.series import Series
 
 Paths = Mapping[tuple[str, str], Path]
 T = TypeVar("T")
+PROTOCOLS = {name.lower(): name for name in ("DNS", "gRPC", "HTTP", "ICMP", "MySQL", "Redis", "TCP", "TLS", "UDP")}
 TEST = "repair the receiver or its Secret, then send a test message: meshkit probe schedule test"
 
 
@@ -67,7 +68,7 @@ def _find_degraded(observation: Observation) -> Problems:
     for source, results in _select(observation.schedules, AgentResults).items():
         for series, last in results.others.items():
             if last.is_lossy and last.failing < MIN_FAILURES:
-                text = f"{last.loss:.1%} of the probes {series.probe} fail"
+                text = f"{last.loss:.1%} of the {PROTOCOLS.get(series.probe, series.probe)} probes fail"
                 found.append(Problem(text, source, subject=f"{source} → {series.target}"))
     return _add_hint(observation, found, "results")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 from urllib.parse import urlsplit
 
 from meshkit.probes.probe import ProbeTarget
@@ -18,6 +19,12 @@ def get_address(target: ProbeTarget) -> tuple[str, int]:
         return parts.hostname or "", parts.port or (443 if parts.scheme == "https" else 80)
     host = getattr(target, "host", "") or getattr(target, "name", "")
     return host, 0 if target.mechanism in ("dns", "udp", "path") else getattr(target, "port", 0)
+
+
+def is_service(host: str, name: str, namespaces: Collection[str]) -> bool:
+    """Return whether a host is the Service with this name in one of the namespaces, or one of its members."""
+    namespace = get_namespace(host)
+    return namespace in namespaces and f".{name}.{namespace}." in f".{host.lower()}."
 
 
 def get_namespace(host: str) -> str:

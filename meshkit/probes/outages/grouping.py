@@ -7,10 +7,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC
+from meshkit.probes.outages import overlaps
 from meshkit.probes.outages.addresses import get_namespace
 from meshkit.probes.outages.detector import CALM_S
 from meshkit.probes.outages.outage import AFTERMATH_S, Outage
-from meshkit.probes.outages.records import Episode, Evidence, Records
+from meshkit.probes.outages.records import APPLICATION, AVOIDED_PODS, REQUESTS, Episode, Evidence, Records
 
 SPREAD_S = 10.0
 """The time in which one fault reaches all of its paths, with the differences between the clusters' clocks."""
@@ -62,6 +63,15 @@ class _Group:
 def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
     """Return the outages that last or have ended after ``since``, oldest first."""
     episodes = sorted(records.episodes, key=lambda each: (each.began, each.key))
+    groups = _group_probes([each for each in episodes if not each.is_from_proxies])
+    for alike in ((REQUESTS, "down"), (REQUESTS, "loss"), (AVOIDED_PODS, "loss")):
+        groups += _group(each for each in episodes if (each.series.probe, each.kind) == alike)
+    groups.sort(key=lambda group: group.began)
+    evidence = sorted(records.evidence, key=lambda each: each.at)
+    return overlaps.join([_create_outage(each, evidence) for each in groups if each.is_lasting or each.until >= since])
+
+
+def _group_probes(episodes: Sequence[Episode]) -> list[_Group]:
     losses = _group(each for each in episodes if each.kind == "loss")
     failures: list[Episode] = []
     brief: list[Episode] = []
@@ -71,9 +81,7 @@ def find_outages(records: Records, since: float = 0.0) -> list[Outage]:
     warnings = _group(_attach(critical, [each for each in episodes if each.kind in ("loss", "slow")]))
     others = _group(_attach([*warnings, *critical], brief))
     unmet = _group(each for each in episodes if each.kind == "unmet")
-    evidence = sorted(records.evidence, key=lambda each: each.at)
-    groups = sorted([*critical, *warnings, *others, *unmet], key=lambda group: group.began)
-    return [_create_outage(group, evidence) for group in groups if group.is_lasting or group.until >= since]
+    return [*critical, *warnings, *others, *unmet]
 
 
 def _group(episodes: Iterable[Episode]) -> list[_Group]:
@@ -128,6 +136,11 @@ def _list_traits(episode: Episode) -> Iterator[object]:
     series = episode.series
     if episode.kind == "unmet":
         yield series.target, episode.reason
+        return
+    if episode.is_from_proxies:
+        yield series.service
+        if episode.reason != APPLICATION:
+            yield series.source, series.destination
         return
     yield series.destination
     yield series.source, episode.reason

@@ -8,13 +8,13 @@ from functools import cached_property
 from typing import Literal
 
 from meshkit.probes.evaluation.layers import LAYERS, NETWORK
-from meshkit.probes.outages.records import KINDS, Episode, Evidence, Kind
+from meshkit.probes.outages.records import APPLICATION, KINDS, REQUESTS, Episode, Evidence, Kind
 from meshkit.probes.reasons import INCOMPLETE_ANSWERS, MISSING_LOGINS, WRONG_ANSWERS, WRONG_DNS_ANSWERS
 from meshkit.probes.series import Series
 
 Severity = Literal["critical", "warning"]
-TARGET_LAYERS = ("dns", NETWORK, "tls", "application")
-"""The layers of a probe that the user has named, lowest first."""
+TARGET_LAYERS = ("dns", NETWORK, "tls", APPLICATION, "requests")
+"""The layers of a probe that the user has named, lowest first, and that of real requests."""
 NETWORK_PROBES = ("tcp", "udp", "icmp", "path")
 LOSS_SPACINGS = 3
 """In 95% of all cases, the next packet is lost within this many mean distances."""
@@ -98,7 +98,7 @@ class Outage:
     def precision_s(self) -> float:
         """The maximum error of ``began`` and ``ended``. Loss spares some probes, so its error is only likely."""
         interval_s = max(each.precision_s for each in self.lowest)
-        if self.kind != "loss" or not self.lowest[0].noticed:
+        if self.kind != "loss" or not self.lowest[0].noticed or self.lowest[0].is_from_proxies:
             return interval_s
         spacing_s = (self.until - self.began) / max(1, sum(each.bad for each in self.lowest))
         return max(interval_s, round(LOSS_SPACINGS * spacing_s))
@@ -121,9 +121,16 @@ def index_by_series(outages: Iterable[Outage]) -> dict[Series, list[Outage]]:
 def get_layer(episode: Episode) -> str:
     """Return the probed layer. For a probe that the user has named, return the layer at which it failed."""
     probe = episode.series.probe
-    reason = episode.reason
     if probe in LAYERS:
         return probe
+    if episode.is_from_proxies:
+        return "requests" if probe == REQUESTS else APPLICATION
+    return _get_target_layer(episode)
+
+
+def _get_target_layer(episode: Episode) -> str:
+    probe = episode.series.probe
+    reason = episode.reason
     if probe == "dns" or reason in WRONG_DNS_ANSWERS or reason == "timeout_resolve":
         return "dns"
     if reason.startswith(("tls_", "certificate")) or reason == "timeout_tls":

@@ -13,6 +13,13 @@ Kind = Literal["down", "loss", "slow", "unmet"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 """The kinds of episodes, most severe first."""
 
+# The probes in the series that proxies report. The name of a user's entry has no space. Their episodes have the kinds
+# down and loss, because released versions refuse to read other kinds.
+REQUESTS = "real requests"
+AVOIDED_PODS = "avoided pods"
+APPLICATION = "application"
+"""A layer, and the reason of real requests that the application itself has failed."""
+
 MAX_NUMBER = 1e11
 """The limit for stored numbers. Larger times have no date."""
 
@@ -52,6 +59,13 @@ class Episode:
     """Whether the next bad probes start another episode."""
     is_cut_off: bool = False
     """Whether the measurement has ended instead of the problem."""
+    namespace: str = ""
+    """The namespace of the proxies that have reported the episode."""
+
+    @property
+    def is_from_proxies(self) -> bool:
+        """Whether the episode is about real requests. Its counts are then those of the worst reading."""
+        return self.series.probe in (REQUESTS, AVOIDED_PODS)
 
     @property
     def key(self) -> str:
@@ -61,6 +75,8 @@ class Episode:
     @property
     def subject(self) -> str:
         """The series as text, with the expectation if one is unmet."""
+        if self.namespace:
+            return f"{self.series} {self.namespace}"
         return f"{self.series} {self.reason}" if self.kind == "unmet" else str(self.series)
 
     @property

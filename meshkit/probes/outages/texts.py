@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from meshkit.probes.evaluation.expect import HAS_RESULTS
 from meshkit.probes.evaluation.layers import GATEWAY, LAYERS, MESH, NETWORK, RPC, sort_probes
 from meshkit.probes.outages.outage import AFTERMATH_S, Outage
-from meshkit.probes.outages.records import Episode, Evidence
+from meshkit.probes.outages.records import AVOIDED_PODS, Episode, Evidence
 from meshkit.probes.reasons import OK, REASONS, format_one_line
 
 CONNECTIONS = {
@@ -43,7 +43,9 @@ def describe(outage: Outage, now: float, *, has_mesh: bool) -> str:
 def describe_fault(outage: Outage, *, has_mesh: bool) -> str:
     """Return the lowest failing layer, and what the probes observed there."""
     first = outage.lowest[0]
-    if first.kind == "down":
+    if first.is_from_proxies:
+        text = describe_requests(first)
+    elif first.kind == "down":
         text = _describe_failure(outage, has_mesh=has_mesh)
     elif first.kind == "loss":
         counts = f"{sum(each.bad for each in outage.lowest)} of {sum(each.sent for each in outage.lowest)} probes"
@@ -57,7 +59,22 @@ def describe_fault(outage: Outage, *, has_mesh: bool) -> str:
     return f"{outage.layer}: {text}"
 
 
-def list_details(outage: Outage, now: float) -> Iterator[str]:
+def describe_requests(episode: Episode) -> str:
+    """Return what proxies have reported at the worst time of an episode."""
+    if episode.series.probe == AVOIDED_PODS:
+        return f"{episode.detail}, after {episode.bad} of {episode.sent} requests failed there"
+    return f"at the peak, {episode.detail}"
+
+
+def find_command(outage: Outage) -> str:
+    """Return the arguments of the command that shows an outage's real requests, or an empty string."""
+    if not outage.lowest[0].is_from_proxies:
+        return ""
+    first, *others = {each.series.service for each in outage.lowest}
+    return "traffic --requests" if others else f"traffic {first} --requests"
+
+
+def list_details(outage: Outage, now: float, *, with_command: bool = True) -> Iterator[str]:
     """Yield lines about the other affected probes and exposures, the course of an outage, and its coincidences."""
     if affected := [*_list_affected(outage), *(each.text for each in outage.effects)]:
         yield f"affected: {'; '.join(affected)}"
@@ -67,6 +84,8 @@ def list_details(outage: Outage, now: float) -> Iterator[str]:
     close = [each for each in nearest if abs(each.at - outage.began) <= CLOSE_S] or nearest[:1]
     for each in sorted(close, key=lambda each: each.at):
         yield f"coincidence: {_describe_coincidence(each, outage.began)}"
+    if with_command and (command := find_command(outage)):
+        yield f"show the latest failures: meshkit {command}"
 
 
 def format_times(outage: Outage, now: float) -> str:
@@ -149,11 +168,15 @@ def _list_affected(outage: Outage) -> Iterator[str]:
     if layers := [each for each in others if each.series.probe in LAYERS]:
         is_same = set(map(_get_path, layers)) == set(map(_get_path, outage.lowest))
         yield _name_probes(layers) if is_same else f"{_name_probes(layers)} ({format_paths(layers)})"
-    if named := [each for each in others if each.series.probe not in LAYERS]:
+    if named := [each for each in others if each.series.probe not in LAYERS and not each.is_from_proxies]:
         yield format_paths(named)
+    for probe in sorted({each.series.probe for each in others if each.is_from_proxies}):
+        yield f"{probe} ({_join(sorted({each.series.service for each in others if each.series.probe == probe}))})"
 
 
-def _name_probes(episodes: Iterable[Episode]) -> str:
+def _name_probes(episodes: Sequence[Episode]) -> str:
+    if episodes[0].is_from_proxies:
+        return episodes[0].series.probe
     names = sort_probes(each.series.probe if each.series.probe in LAYERS else each.series.target for each in episodes)
     if 1 < len(names) <= MAX_NAMES:
         return f"{', '.join(names[:-1])} and {names[-1]} probes"

@@ -86,6 +86,7 @@ class AgentDaemon:
             work["identity"] = self._renew_certificate, RETRY_S
             work["exposures"] = self._exposures.read, RETRY_S
             work["effects"] = lambda: self.outages.read_effects(self._exposures.namespaces), RETRY_S
+            work["requests"] = self._read_requests, RETRY_S
         if settings.peers or settings.respond is not None:
             work["peers"] = self._fetch_peer_results, settings.peers_s
         if settings.otlp.endpoint:
@@ -178,6 +179,10 @@ class AgentDaemon:
             return TICK_S / 10
         return self.outages.record(self.schedule, self.live.jobs, self._list_states)
 
+    def _read_requests(self) -> float:
+        has_schedule = self.schedule.probes or self.live.jobs
+        return self.outages.read_requests(self._exposures.with_proxies if has_schedule else ())
+
     def _list_states(self) -> list[ExpectationState]:
         with self.lock:
             return self.live.list_states(time())
@@ -228,8 +233,10 @@ class AgentDaemon:
     def _fetch_peer_results(self) -> float:
         if self.config.respond is not None:
             self._peer_results.addresses = peer_results.find_peers(self.schedule.probes)
-        self.unavailable_peers = self._peer_results.fetch()
-        if self.unavailable_peers:
+        before = self.unavailable_peers
+        # Without a schedule, there is nothing to compare, and no intention allows the requests.
+        self.unavailable_peers = self._peer_results.fetch() if self.schedule.probes else {}
+        if self.unavailable_peers.keys() - before.keys():
             log_event("peers_unavailable", peers=self.unavailable_peers)
         return self.config.peers_s
 

@@ -12,6 +12,7 @@ INDEX = "meshkit-proxies"
 """The ConfigMap in Consul's namespace that lists a cluster's namespaces with proxies."""
 
 IMPORTS_KEY = "imports.json"
+NAMESPACES_KEY = "config.json"
 SELECTOR = "meshkit.dev/proxy=true"
 INTERVAL_S = 10.0
 
@@ -23,12 +24,16 @@ class ExpectedExposures:
         self._api = api
         self._source = source
         self._labels: list[Labels] = []
+        self.with_proxies: list[str] = []
+        """The namespaces that call or serve exposures, and that of the shared proxies."""
 
     def read(self) -> float:
         """Read the exposures, and return the seconds until the next call."""
         found = [each for each in self._api.all(SELECTOR) if each["metadata"]["name"] == INDEX]
         try:
             entries = json.loads(found[0]["data"].get(IMPORTS_KEY, "[]")) if found else []
+            index = json.loads(found[0]["data"].get(NAMESPACES_KEY, "{}")) if found else {}
+            self.with_proxies = list(map(str, dict(index).get("namespaces", ())))
             self._labels = [
                 (
                     ("src_cluster", self._source),

@@ -78,12 +78,12 @@ def _method(report: ProbeReport) -> Markup:
     terms = {
         "Latency": "Round-trip time. For HTTP and gRPC, and if no round-trip time was measured, latency is the sum of "
         "all phases of a probe.",
-        "Clock": "How latency was measured: by the kernel, by the prober (user), or as the sum of all phases (phases).",
-        "Error": f"Maximum measurement error of a round-trip time. In this report, the error is at most {error}. "
+        "Timed by": "The kernel, the prober (user), or the sum of all phases (phases).",
+        "Precision": f"Maximum measurement error of a round-trip time. In this report, the error is at most {error}. "
         f"Quantiles have an additional error of up to {format_share(RELATIVE_ERROR)}, or "
         f"{format_share(COARSE * RELATIVE_ERROR)} for older results of scheduled probes.",
         "Loss": "Share of probes that failed, or succeeded only after a TCP retransmission. "
-        "The 95% interval contains the true loss with a confidence of 95% (Wilson score interval).",
+        "The likely loss contains the true loss with a confidence of 95% (Wilson score interval).",
         "Jitter": "Mean difference of consecutive latencies (RFC 3393).",
         "Late, unhealthy": f"Probes are late if they start over {format_duration(LATE_S)} after their due time. "
         "Agents that often start probes late or skip them are unhealthy. Their samples are marked * and don't affect "

@@ -29,6 +29,14 @@ def _cases(report: ProbeReport) -> Iterator[Case]:
             case = replace(case, text=f"the agent is unhealthy: {delays}")
         meaning = REASONS.get(verdict.summary.main_reason, "")
         yield case if verdict.is_met else replace(case, outcome="failure", message=verdict.observed, text=meaning)
+    for episode in report.failing_requests:
+        yield Case(
+            suite="requests",
+            class_name=str(episode.series),
+            name=f"requests through the proxies in namespace {episode.namespace} succeed",
+            outcome="failure",
+            message=episode.detail,
+        )
     for datacenter, why in sorted(report.missing.items()):
         yield Case(
             suite="datacenters",

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from meshkit.probes.evaluation.expect import Verdict
 from meshkit.probes.evaluation.layers import LAYERS, sort_probes
+from meshkit.probes.outages.texts import format_paths
 from meshkit.probes.probe_report import ProbeReport, TargetState, TargetStatus
 from meshkit.probes.reasons import (
     INCOMPLETE_ANSWERS,
@@ -61,6 +62,8 @@ def list_problems(report: ProbeReport) -> Iterator[tuple[str, str, str]]:
     for datacenter, why in sorted(report.missing.items()):
         yield "✘", datacenter, f"no results: {why}"
     yield from _list_unreachable(report)
+    if report.failing_requests:
+        yield "✘", format_paths(report.failing_requests), "the requests of callers are failing"
     for agent, why in sorted(report.unhealthy.items()):
         yield "!", f"agent {agent}", f"unhealthy: {why}; its samples are marked *"
     for series, summary in report.summaries.items():

@@ -19,7 +19,21 @@ from meshkit.report.formatting import (
     format_share,
 )
 
-COLUMNS = ("from", "to", "service", "probe", "sent", "loss", "95%", "p50", "p90", "p99", "jitter", "clock", "error")
+COLUMNS = (
+    "from",
+    "to",
+    "service",
+    "probe",
+    "sent",
+    "loss",
+    "likely loss",
+    "p50",
+    "p90",
+    "p99",
+    "jitter",
+    "timed by",
+    "precision",
+)
 QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99}
 UNHEALTHY = "*"
 """Mark of unhealthy agents."""

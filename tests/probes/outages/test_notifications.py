@@ -2,6 +2,7 @@
 
 import base64
 import json
+import itertools
 from dataclasses import dataclass, field, replace
 
 import pytest
@@ -80,6 +81,15 @@ def test_alert_that_stays_open_for_one_target_hides_no_new_outage_of_another():
     faults = Fault(20, 50), Fault(50, names=("db",)), Fault(600)
     run = Simulation([target("web"), target("db")], *faults).run(660)
     assert run.titles == ["Outage: aks → db, web (network)", "Outage: aks → web (network)"]
+
+
+@pytest.mark.parametrize(("probes", "name"), [([target("web")], "web"), (PAIR, "mesh-probe-eks: mesh")])
+def test_slow_path_that_begins_to_fail_sends_another_message(probes, name):
+    failing = Fault(200, 600, names=(name,), reason="timeout_processing", hits=itertools.cycle((1, 0, 0)).__next__)
+    run = Simulation(probes, failing, SLOW).run(590)
+    assert [each.labels["kind"] for each in run.messages] == ["slow", "loss"]
+    assert "probes failed" in run.messages[1].lines[0]
+    assert [bool(each.ended) for each in run.run(2000).messages] == [False, False, True, True]
 
 
 def test_removed_webhook_gets_last_message():

@@ -30,6 +30,21 @@ def test_only_outages_of_traced_address_count(monkeypatch, address, count):
     assert (len(found.recent_outages), found.unavailable) == (count, ())
 
 
+def test_outages_of_two_schedules_are_one_sorted_list(monkeypatch):
+    def read(_session, clusters):
+        first = 60 if clusters[0].namespace == SCHEDULE_NAMESPACE else 120
+        faults = [Fault(at, at + 30) for at in range(first, 500, 120)]
+        return Simulation([target("web")], *faults).run(600).records, ()
+
+    monkeypatch.setattr(outages, "_read", read)
+    monkeypatch.setattr(outages, "PERIOD_S", float("inf"))
+
+    *lines, rest = outages.add_for_address(None, HEALTHY, "aks", ("web.shop.svc", 80)).recent_outages
+
+    assert [line.split(":")[1] for line in lines] == ["08", "07", "06"]
+    assert rest.startswith("5 more")
+
+
 def test_silent_agent_is_named(monkeypatch):
     def fail(*_):
         raise UnreachableError("no response")

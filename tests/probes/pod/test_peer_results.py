@@ -167,6 +167,20 @@ def test_two_agents_distinguish_path_and_target(tmp_path: Path, target: int) -> 
         until(lambda: metric("meshkit_target_status", 'service="path"', 'state="path down"') == 1, "path down")
 
 
+def test_agent_asks_peers_only_with_a_schedule(tmp_path: Path) -> None:
+    fake = FakeKubernetes()
+    with serving(fake, tmp_path):
+        agent = Agent(tmp_path, fake)
+        down = responders.closed_port()
+        agent.settings |= {"peers": {"eks": f"http://127.0.0.1:{down}/recent"}, "peers_s": 0.05}
+        with agent.running():
+            until(lambda: agent.metric("meshkit_results_flushed_timestamp_seconds"), "the first tasks")
+            fake.schedule([probe("gateway", down)])
+            until(lambda: "peers_unavailable" in str(agent.events), "a failed request")
+    names = [each["event"] for each in agent.events if each.get("probes") or each.get("peers")]
+    assert names == ["schedule", "peers_unavailable"]
+
+
 def _as(source: str, service: str, port: int) -> dict[str, Any]:
     wire = probe(service, port, service=service)
     wire["series"] |= {"source": source, "destination": "zks"}

@@ -11,7 +11,9 @@ from meshkit.probes.outages.records import Evidence, Records
 from meshkit.probes.outages.settings import RESOLVE_AFTER_S, Webhook
 from meshkit.probes.pod.outages.messages import Sender
 from meshkit.probes.pod.outages.notifier import is_over, is_settled
+from meshkit.probes.pod.outages.proxy_reader import Reading
 from meshkit.probes.pod.outages.recorder import Recorder
+from meshkit.probes.pod.outages.request_tracker import RequestTracker
 from meshkit.probes.pod.outages.storage import Ongoing
 
 RECENT_S = 1800.0
@@ -30,6 +32,7 @@ class Ledger:
         self.recorded_since = stored.recorded_since
         self.recorder = Recorder(stored.records.episodes, stored.jobs_until, now)
         self.notifier = stored.notifier
+        self._requests = RequestTracker(stored.records.episodes, now)
         self._evidence = {*stored.records.evidence, *changes}
         self._now = now
         self._outages = self._find_outages()
@@ -51,6 +54,10 @@ class Ledger:
         failing = (each for each in self.recorder.episodes if each.kind == "down" and not each.ended)
         return {each.series.destination: each.began for each in failing if each.series.probe in LAYERS}
 
+    def add_reading(self, source: str, reading: Reading) -> None:
+        """Add what the proxies of a namespace report."""
+        self.recorder.episodes += self._requests.add(source, reading)
+
     def add_evidence(self, found: Iterable[Evidence]) -> list[Evidence]:
         """Add and return the latest of the unknown evidence. Each outage gets an effect only once."""
         unreachable = self.unreachable
@@ -66,6 +73,7 @@ class Ledger:
         now = self._now()
         resolve_after_s = webhook.resolve_after_s if webhook else RESOLVE_AFTER_S
         self.recorder.cut_off_stale()
+        self._requests.cut_off_stale()
         outages = self._find_outages()
         if webhook is None:
             self.notifier.close_all(outages, sender, now)

@@ -105,7 +105,7 @@ class Sender:
         }
         if outage.kind == "unmet":
             labels["expectation"] = outage.reason
-        command = self._create_command("probe results")
+        command = self._create_command(texts.find_command(outage) or "probe results")
         if self.federation and series.probe in LAYERS and outage.ended is None:
             ends = f"{self.cluster}/mesh-probe-{self.cluster} {series.target}"
             command = f"{command}; {self._create_command(f'trace {ends}')}"
@@ -140,7 +140,7 @@ class Sender:
         )
 
     def _describe(self, outage: Outage, now: float) -> list[str]:
-        details = [f"  {line}" for line in texts.list_details(outage, now)]
+        details = [f"  {line}" for line in texts.list_details(outage, now, with_command=False)]
         if pairs := sorted({pair for each in outage.episodes for pair in self.labels.get(each.series, ())}):
             details.append(f"  labels: {', '.join(map('='.join, pairs))}")
         return [redact(line) for line in (texts.describe(outage, now, has_mesh=bool(self.federation)), *details)]

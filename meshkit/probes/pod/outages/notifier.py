@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from meshkit.probes.outages.outage import Outage
-from meshkit.probes.outages.records import Episode
+from meshkit.probes.outages.records import KINDS, Episode
 from meshkit.probes.pod.outages.messages import Message, Sender
+from meshkit.probes.reasons import OK
 
 MAX_WAITING = 200
 """The number of messages that wait for a receiver. Newer messages replace the oldest."""
@@ -35,9 +36,13 @@ class Alert:
         """Return whether an outage has one of the alert's episodes."""
         return not set(self.keys).isdisjoint(each.key for each in outage.all_episodes)
 
+    def is_as_bad_as(self, outage: Outage) -> bool:
+        """Return whether the first message has reported a kind that is at least as severe."""
+        return self.first.labels["kind"] in KINDS[: KINDS.index(outage.kind) + 1]
+
     def is_repeated_by(self, outage: Outage) -> bool:
         """Return whether an outage has the same severity, and fails at a layer and on paths that the alert had."""
-        is_same = outage.severity == self.first.labels["severity"]
+        is_same = outage.severity == self.first.labels["severity"] and self.is_as_bad_as(outage)
         return is_same and {each.subject for each in outage.lowest} <= set(self.subjects)
 
 
@@ -60,10 +65,10 @@ class Notifier:
         return asdict(self)
 
     def announce(self, outage: Outage, sender: Sender, now: float) -> None:
-        """Create the first message for an outage, unless an alert covers it."""
-        for alert in self.alerts:
-            if alert.first.labels["severity"] in ("critical", outage.severity) and alert.includes(outage):
-                return
+        """Create the first message for an outage, unless an alert that is as severe covers it."""
+        outage = _put_failures_first(outage)
+        if any(alert.is_as_bad_as(outage) and alert.includes(outage) for alert in self.alerts):
+            return
         keys = [each.key for each in outage.episodes]
         if found := next((alert for alert in self.alerts if alert.is_repeated_by(outage)), None):
             found.keys += keys
@@ -116,6 +121,14 @@ def is_over(outage: Outage, others: Sequence[Outage], resolve_after_s: float, no
         return False
     down = {each.series for other in others for each in other.episodes if each.kind == "down" and not each.ended}
     return outage.kind == "down" or down.isdisjoint(each.series for each in outage.episodes)
+
+
+def _put_failures_first(outage: Outage) -> Outage:
+    """Return an outage whose text names its failed probes, even if its lowest layer is only slow."""
+    failed = [each for each in outage.episodes if each.kind == "loss" and each.reason != OK]
+    if outage.kind != "slow" or not failed:
+        return outage
+    return replace(outage, episodes=failed, side_episodes=[each for each in outage.all_episodes if each not in failed])
 
 
 def _is_calm(episode: Episode, resolve_after_s: float, now: float) -> bool:

@@ -61,7 +61,7 @@ class Recorder:
             if series.probe in LAYERS:
                 self._layers[series.destination].append(tracker)
         for episode in self.episodes:
-            if not episode.is_closed and episode.series not in kept:
+            if not episode.is_closed and not episode.is_from_proxies and episode.series not in kept:
                 self._resume(episode)
         self.jobs_until = {str(series): self._add_jobs(series, job) for series, job in of_jobs.items()}
 
@@ -76,7 +76,7 @@ class Recorder:
         """Start and end the episodes of unmet expectations, unless failures, loss or latency explain them."""
         now = self._now()
         lasting = {}
-        for episode in self.episodes:
+        for episode in (each for each in self.episodes if not each.is_from_proxies):
             if episode.kind != "unmet":
                 self._troubled[episode.series] = max(episode.ended or now, self._troubled.get(episode.series, 0.0))
             elif not episode.ended:

@@ -27,6 +27,7 @@ from meshkit.probes.pod.outages.changes import ChangeReader
 from meshkit.probes.pod.outages.effects import read_effects
 from meshkit.probes.pod.outages.ledger import RECENT_S, Ledger
 from meshkit.probes.pod.outages.messages import Message, Sender
+from meshkit.probes.pod.outages.proxy_reader import ProxyReader
 from meshkit.probes.pod.outages.receiver import Receiver, RejectedError
 from meshkit.probes.pod.outages.storage import OutageStorage
 from meshkit.probes.pod.schedule import ProbeSchedule
@@ -64,6 +65,7 @@ class OutageTasks:
         self._started_at = time()
         self._storage = OutageStorage(settings.kubernetes, api)
         self._changes = ChangeReader(settings.source, api.read_path)
+        self._proxies = ProxyReader(monotonic)
         self._unread: deque[tuple[Series, Observation]] = deque(maxlen=MAX_UNREAD)
         self._lock = threading.Lock()
         self._saving = threading.Lock()
@@ -138,6 +140,13 @@ class OutageTasks:
                 self._ledger.add_evidence(found)
         return TICK_S
 
+    def read_requests(self, namespaces: Sequence[str]) -> float:
+        """Record the failing requests and the avoided pods of the next of these namespaces."""
+        if self._ledger and (reading := self._proxies.read_next(namespaces)):
+            with self._lock:
+                self._ledger.add_reading(self._config.source, reading)
+        return self._proxies.pause_s
+
     def notify(self) -> float:
         """Send the oldest waiting message. Slack accepts one each second."""
         if self._ledger is None:
@@ -176,6 +185,7 @@ class OutageTasks:
             "records": [*ongoing, *self._storage.since(since)],
             "unreadable": self._storage.unreadable,
             "unread_namespaces": self._changes.problems,
+            "unread_proxies": self._proxies.problems,
         }
 
     def _load(self) -> Ledger:
