@@ -30,6 +30,7 @@ def test_cut_link_is_reported_and_recovers(cut: Mesh) -> None:
 
     status = cut.status()
     assert not status["healthy"]
+    assert status["problems"][0]["code"] == "remote_server_unhealthy"
     assert all(link["reason"] for link in status["links"])
     assert all(dc["error"] == "" for dc in status["datacenters"]), "the clusters themselves are well"
     done = cut.meshkit("check", "--output", "json", check=False)
