@@ -131,7 +131,7 @@ class World:
             return replace(
                 held,
                 error=error.text,
-                hint=denials.HINT if denials.is_denial(error) else error.hint,
+                hint=denials.choose_hint(error) if denials.is_denial(error) else error.hint,
                 interval_s=interval_s,
                 failed_since=held.failed_since or self.now(),
                 is_forbidden=isinstance(error, ForbiddenError),

@@ -48,7 +48,9 @@ def create_report(exposures: Sequence[Exposure], record: Record, since_s: float)
     incomplete = {each.name for each in exposures if unread & set(map(str, (*each.callers, *each.servers)))}
     labels = {each.name: each.full_name for each in exposures}
     services = [_summarize(label, requests[name], is_complete=name not in incomplete) for name, label in labels.items()]
-    hints = {denials.HINT if denials.is_denial(error) else error.hint for error in record.unavailable.values()}
+    hints = {
+        denials.choose_hint(error) if denials.is_denial(error) else error.hint for error in record.unavailable.values()
+    }
     return RequestReport(
         since_s=since_s,
         services=tuple(sorted(services, key=lambda each: (-add_weights(each.requests), each.service))),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from meshkit.services.expose.requests.model import ABANDONED, FAILED, OK, SLOW, RecordedRequest
+from meshkit.services.expose.requests.model import ABANDONED, APPLICATION, CALLER, FAILED, OK, SLOW, RecordedRequest
 from meshkit.services.expose.requests.shares import Tally, Value, add_weights, count_values, get_chance, list_values
 
 Requests = Sequence[RecordedRequest]
@@ -37,6 +37,7 @@ PHRASES = {
     "source": "came from datacenter",
 }
 """The compared fields. Of two that fit equally well, the earlier one comes first."""
+HOPS = frozenset({"calling_proxy", "source_gateway", "destination_gateway", "serving_proxy"})
 NODES = {"pod": "node", "caller": "caller_node"}
 
 
@@ -64,7 +65,7 @@ class Trait:
 
 def find(bad: Requests, good: Requests) -> Sequence[Trait]:
     """Return the traits that chance can't explain, the most telling first. Without good requests, there are none."""
-    tallies = {field: (count_values(bad, field), count_values(good, field)) for field in PHRASES}
+    tallies = {field: (count_values(bad, field), count_values(good, field)) for field in _list_fields(bad)}
     # Bonferroni's correction: each value that could have stood out is another opportunity for chance.
     limit = MAX_CHANCE / max(sum(_count_candidates(*pair) for pair in tallies.values()), 1)
     found = []
@@ -110,6 +111,12 @@ def describe_common(bad: Requests) -> str:
     method, path, status = (_find_common(bad, field) for field in ("method", "path", "status"))
     parts = [f"{method} {path}".strip() if path else "", f"status {status}" if status else ""]
     return ", ".join(filter(None, parts))
+
+
+def _list_fields(bad: Requests) -> list[str]:
+    """Omit the hops if an end is at fault. A burst of requests shares one connection, and so its hops, by chance."""
+    at_ends = add_weights(each for each in bad if each.stage in (APPLICATION, CALLER))
+    return [field for field in PHRASES if field not in HOPS or at_ends < MIN_SHARE * add_weights(bad)]
 
 
 def _count_candidates(bad: Tally, good: Tally) -> int:
@@ -188,7 +195,7 @@ def _describe_traits(bad: Requests, good: Requests) -> str:
         return "too few to tell what they share"
     if len(good) < MIN_REQUESTS:
         return f"{'too few' if good else 'no'} good ones to compare them with"
-    if any(_is_undecided(field, bad, good) for field in PHRASES):
+    if any(_is_undecided(field, bad, good) for field in _list_fields(bad)):
         return "too few to tell what they share"
     return "no single pod, node, path, caller, proxy or gateway stands out"
 

@@ -102,6 +102,12 @@ def test_unknown_fields_are_no_evidence():
     assert not find(create(40, "failed") + create(8, "failed", pod="web-1"), create(40, pod="web-2"))
 
 
+@pytest.mark.parametrize(("stage", "is_accused"), [("application", False), ("caller", False), ("between", True)])
+def test_gateway_is_no_trait_of_a_fault_at_an_end(stage, is_accused):
+    bad = create(20, "failed", destination_gateway="x", stage=stage)
+    assert bool(find(bad, create(40, destination_gateway="y"))) == is_accused
+
+
 def test_equal_names_in_two_datacenters_are_two_pods():
     traits = find(create(9, "failed", pod="db-0", destination="b"), create(30, pod="db-0", destination="c"))
     assert [each.text for each in traits] == ["all 9 went to pod db-0 in b", "all 9 went to datacenter b"]
