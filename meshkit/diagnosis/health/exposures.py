@@ -56,7 +56,9 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
             )
     for name, why in summary.unavailable.items():
         hint = (
-            denials.HINT if denials.is_denial(why) else "repair the cluster or pod that doesn't respond, then try again"
+            denials.choose_hint(why)
+            if denials.is_denial(why)
+            else "repair the cluster or pod that doesn't respond, then try again"
         )
         yield Problem(f"could not check {name}: {why}", fix=hint, is_unreadable=True, code="exposure_unavailable")
 

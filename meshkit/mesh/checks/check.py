@@ -52,7 +52,9 @@ class Check(Generic[S_contra]):
 def create_unreadable(datacenter: str, text: str) -> Problem:
     """Return the problem for optional data that could not be read. The check's own fix doesn't apply."""
     return Problem(
-        f"{datacenter}: {text}", datacenter, fix=denials.HINT if denials.is_denial(text) else UNREADABLE_HINT
+        f"{datacenter}: {text}",
+        datacenter,
+        fix=denials.choose_hint(text) if denials.is_denial(text) else UNREADABLE_HINT,
     )
 
 

@@ -12,7 +12,9 @@ from meshkit.mesh.checks.check import UNREADABLE_HINT, Check, create_unreadable
 def _find_unreachable(state: FederationState) -> Problems:
     for dc in state.datacenters:
         if denials.is_denial(dc.error):
-            yield Problem(dc.error, dc.name, fix=denials.HINT, code="permission_denied", is_unreadable=True)
+            yield Problem(
+                dc.error, dc.name, fix=denials.choose_hint(dc.error), code="permission_denied", is_unreadable=True
+            )
         elif dc.error:
             yield Problem(dc.error, dc.name)
 
