@@ -7,12 +7,17 @@ import re
 import shlex
 import tomllib
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import pytest
 import transcripts
 import typer
 
+from fakes.federation import FakeFederation
+from meshkit.api.exposure_probes import entries
+from meshkit.base.model.exposure import ExposedPort, Exposure, Place, Source
 from meshkit.base.platforms.catalog import get_catalog
 from meshkit.cli.app import app
 from meshkit.deploy import app_yaml
@@ -177,10 +182,13 @@ def test_mesh_yaml_is_valid(text: str, tmp_path: Path) -> None:
         if not re.search("datacenters:|releases:", text) and not text.startswith(("date:", "apiVersion:"))
     ],
 )
-def test_probes_yaml_is_valid(text: str, tmp_path: Path) -> None:
+def test_probes_yaml_is_valid(text: str, tmp_path: Path, world: FakeFederation) -> None:
     file = tmp_path / "probes.yaml"
     file.write_text(text)
-    assert len(probes.load(str(file), ["aks", "eks"]).entries) > 1
+    ports = (ExposedPort("http", 80, "http"),)
+    web = Exposure("web", "shop", "web", (Source("eks"),), (Place("aks", "shop"),), ports, allowed=("consul",))
+    expand = partial(entries.expand, lambda: replace(world.context().federation, exposures=(web,)))
+    assert len(probes.load(str(file), ["aks", "eks"], expand=expand).entries) > 1
 
 
 def test_maturity_table_lists_every_platform() -> None:

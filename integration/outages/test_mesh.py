@@ -80,6 +80,22 @@ def test_cut_is_one_outage_although_agent_restarts_and_receiver_hangs(world):
     assert CANARY not in ongoing.stdout + ongoing.stderr + stored + log
 
 
+def test_failing_requests_of_a_caller_are_an_outage_with_two_messages(world):
+    began = time.time()
+    ends = f"{FIRST}/{SHOP}", f"{SECOND}/{SHOP}/both"
+    assert "3 samples, 0 failed" in world.probe("run", *ends, "--count=3").stdout
+
+    with respond("failing")(world, FIRST), respond("failing")(world, SECOND):
+        assert world.probe("run", *ends, "--for=50s", check=False).returncode == 1
+    world.wait_for_outage(began, lambda each: each.layer == "requests" and each.ended, "the end of the failures")
+
+    wait_for(lambda: len(list_alerts(world, FIRST, layer="requests")) > 1, "both messages")
+    first, last = list_alerts(world, FIRST, layer="requests")
+    assert (first["status"], last["status"]) == ("firing", "resolved")
+    assert "status 503" in first["annotations"]["description"]
+    assert first["annotations"]["command"].startswith(f"meshkit traffic {SHOP}/both --requests")
+
+
 def test_destroy_deletes_roles_in_other_namespaces(world):
     world.lab.meshkit("destroy", "--yes")
     assert "mesh-probe" not in world.lab.kubectl(FIRST, "get", "roles,rolebindings", "-A", "-o", "name")

@@ -25,7 +25,8 @@ def test_run_starts_in_a_namespace_that_may_call(shop, monkeypatch):
     sent = []
 
     def collect(session, plan, *_, **__):
-        for probe in (each for each in plan.probes["aks"] if each.series.probe == "http"):  # expose also sends probes
+        probe = plan.probes["aks"][0]
+        if probe.series.probe == "http":  # expose also sends probes
             sent.append((session.get_cluster("aks").namespace, plan.pods, str(probe.series), probe.target.url))
         return [], {}
 

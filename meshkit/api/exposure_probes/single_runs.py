@@ -48,6 +48,7 @@ class _PodRules(agents.AgentPodRules):
 
 def read_federation(context: Context) -> Federation:
     """Return the federation with its exports. Raise MeshkitError if no cluster's exports can be read."""
+    context.state.require_complete()
     reading = reader.read(context)
     if not reading.states:
         context.raise_errors(reading.errors, len(context.clusters))

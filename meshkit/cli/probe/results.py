@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from meshkit.base import denials
 from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
@@ -63,12 +64,12 @@ def results(
         raise UsageError("--by shows only the latest results", hint=hint)
     choice = clusters.find_plain()
     if by:
-        with terminal.attend() as caller:
+        with terminal.attend() as caller, denials.explain():
             latest = node_probes.read_latest(caller, choice or clusters.choice, by, report.expect)
         nodes.show(latest, report, details=details)
         return
     if choice:
-        with terminal.attend() as caller:
+        with terminal.attend() as caller, denials.explain():
             outcome = plain_schedules.read_results(caller, choice, since, report.expect)
     else:
         outcome = clusters.mesh().probe_results(since=since, expect=report.expect)

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from meshkit.base import denials
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.process import hints
 from meshkit.cli import console, terminal
@@ -173,10 +174,10 @@ def _read_schedules(
     from meshkit.probes.control import schedules
 
     if choice:
-        with terminal.attend() as caller:
+        with terminal.attend() as caller, denials.explain():
             connected = choice.connect_to_agents(caller)
             return schedules.read_schedules(connected.session), [each.name for each in connected.clusters]
-    with clusters.open() as opened:
+    with clusters.read() as opened:
         return schedules.read_schedules(opened), [each.name for each in opened.clusters]
 
 

@@ -14,6 +14,7 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
 from meshkit.base.model.deletions import Deletion
@@ -65,14 +66,15 @@ class InstalledSchedule:
 
 
 def read_schedules(session: AnySession) -> dict[str, InstalledSchedule]:
-    """Return the schedules by cluster. Skip clusters that are unavailable or have no schedule."""
+    """Return the schedules by cluster. Skip clusters that are unavailable or have none, unless forbidden."""
 
     def read(cluster: Cluster) -> InstalledSchedule | None:
         try:
             found = _read_config_maps(session, cluster)
         except formats.NewerVersionError:
             raise
-        except MeshkitError:
+        except MeshkitError as error:
+            denials.raise_first([error])
             return None
         return _parse_schedule(cluster, *found)
 

@@ -1,8 +1,8 @@
 """Test which messages agents create, and how they send them."""
 
 import base64
-import json
 import itertools
+import json
 from dataclasses import dataclass, field, replace
 
 import pytest

@@ -14,6 +14,7 @@ from meshkit.base.pod.tasks import count_failures
 from meshkit.services.expose.pod import (
     counters,
     direct_tests,
+    failure_page,
     health,
     hop_results,
     hop_tests,
@@ -39,11 +40,12 @@ class PageServer(Server):
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.drained = threading.Event()
-        public = {
+        public: dict[str, Handler] = {
             "/ready": self._get_ready,
             "/drained": self._wait_until_drained,
             "/metrics": self._get_metrics,
             "/routes": self._get_routes,
+            failure_page.PAGE: partial(failure_page.create_page, agent.state),
             withdrawal.PAGE: self._get_reach,
         }
         local: dict[str, Handler] = {
