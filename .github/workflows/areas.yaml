@@ -21,6 +21,7 @@ jobs:
           - --area laptop
           - --area expose
           - --area exports
+          - --area roles
           - --area sequences
           - --area verdict
           - --area partial

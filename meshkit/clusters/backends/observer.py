@@ -12,8 +12,9 @@ from http import HTTPStatus
 from typing import NamedTuple
 from urllib.parse import urlencode
 
+from meshkit.base.denials import OBSERVER_HINT, THROUGH_OBSERVER
 from meshkit.base.errors import ForbiddenError, MeshkitError, NoResponseError, NotFoundError, UnreachableError
-from meshkit.base.kubernetes import get_name, is_ready, kubectl
+from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model import observer
 from meshkit.base.model.observer import NAME, NAMESPACE, ON_CALL, PORT, SELECTOR, TEAM, VERSION, Request
 from meshkit.base.redaction.messages import remember
@@ -166,9 +167,8 @@ class ObserverClient:
     def _create_error(self, problem: str, detail: str = "") -> ObserverError:
         context = self._open_kube().context
         return ObserverError(
-            f"your role reads the mesh through the observer, which {problem}",
-            hint="ask an administrator to run meshkit federate --observer. To see the observer's pods, run: "
-            f"{kubectl(context, NAMESPACE)} get pods",
+            f"{THROUGH_OBSERVER}, which {problem}",
+            hint=OBSERVER_HINT,
             detail=detail,
             scope=context,
         )

@@ -31,6 +31,7 @@ from meshkit.probes.node_control.node_agents import NodeAgents
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
 from meshkit.services.exports import workloads
 from meshkit.services.expose import proxy_objects
+from meshkit.services.observer import workloads as observer_workloads
 
 SOURCE = Path(meshkit.__file__).parent
 REGISTRY = "mirror.example"
@@ -160,6 +161,10 @@ BUILDERS = {
     "proxies": (
         "services/expose/proxy_objects.py",
         lambda: list_pods(list(proxy_objects.create_objects(FEDERATION, PRIMARY, Place("aks", "shop")))),
+    ),
+    "observer": (
+        "services/observer/workloads.py",
+        lambda: list_pods(list(observer_workloads.create_all(FEDERATION, PRIMARY))),
     ),
     "export controller": (
         "services/exports/workloads.py",

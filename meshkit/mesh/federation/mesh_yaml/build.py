@@ -266,7 +266,8 @@ def _create_federation(form: FederationSchema, chart: ChartDescription) -> Feder
 
 def _format_settings(settings: Mapping[str, Any]) -> list[str]:
     """Return the settings of proxies as ``KEY=VALUE``. YAML reads the word off as false."""
-    return [f"{key}={proxy_settings.OFF if value is False else value}" for key, value in settings.items()]
+    given = {key: "" if value is None else value for key, value in settings.items()}
+    return [f"{key}={proxy_settings.OFF if value is False else value}" for key, value in given.items()]
 
 
 def _create_datacenter(name: str, entry: DatacenterSchema, form: FederationSchema, primary: str) -> Datacenter:
