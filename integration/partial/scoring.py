@@ -8,6 +8,9 @@ TOLERATED = 0.02
 """The share of failed or slow requests up to which the client counts as unharmed."""
 
 SYMPTOMS = frozenset({"requests_failing", "requests_slow"})
+STATUS_SYMPTOMS = frozenset({"proxies_no_response", "proxies_handshakes_failing"})
+"""In ``status``, these codes name the proxies only as witnesses, and their fix is a trace."""
+
 HOPS = {
     "caller": "lookup",
     "proxy": "{side} sidecar",
@@ -85,7 +88,7 @@ def _blames(fault, replicas, finding, *, is_cause):
         return True
     if "hop" not in finding:
         parts = PARTS_IN_CODES.get(finding["code"].partition("_")[0])
-        return bool(parts) and fault.where not in parts
+        return bool(parts) and fault.where not in parts and finding["code"] not in STATUS_SYMPTOMS
     is_symptom = finding["code"] in SYMPTOMS and not is_cause
     return not is_symptom and not _is_at_hop(fault, finding)
 

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from statistics import median_low
 
 from meshkit.base.model.thresholds import is_lossy
 from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED, Series
@@ -22,7 +23,7 @@ ENOUGH = 100
 
 CONTRAST = 5
 MIN_EXCESS = 6
-"""A replica stands out if it has this multiple of the best one's share of faults, and this many more faults."""
+"""A replica stands out if it has this multiple of the median share of faults, and this many more faults."""
 
 
 class Entry(Enum):
@@ -202,11 +203,11 @@ def _find_source_gateway(legs: Legs) -> Fault | None:
 
 def _find_outliers(groups: Mapping[str, Legs], count: Callable[[Leg], int]) -> list[str]:
     shares = {name: sum(map(count, legs)) / count_sent(legs) for name, legs in groups.items()}
-    best = min(shares.values(), default=0)
+    usual = median_low(shares.values()) if shares else 0
     return [
         name
         for name, share in sorted(shares.items())
-        if (share - CONTRAST * best) * count_sent(groups[name]) >= MIN_EXCESS
+        if (share - CONTRAST * usual) * count_sent(groups[name]) >= MIN_EXCESS
     ]
 
 

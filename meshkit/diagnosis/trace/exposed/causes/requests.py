@@ -41,8 +41,6 @@ PLACES: dict[Stage, str] = {
 TRAIT_STAGES: dict[str, Stage] = {
     "caller": model.CALLER,
     "caller_node": model.CALLER,
-    "calling_proxy": model.CALLING_PROXY,
-    "serving_proxy": model.SERVING_PROXY,
     "pod": model.APPLICATION,
     "node": model.APPLICATION,
 }
