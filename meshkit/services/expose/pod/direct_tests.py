@@ -37,7 +37,7 @@ UNKNOWN_PORT = HTTPStatus.CONFLICT
 
 MAX_ADDRESSES = 10
 MAX_PAGES = 16
-QUEUE_S = 5.0
+QUEUE_S = 2.0
 """How many pages run at the same time, and how long another one waits."""
 
 HTTP_LISTEN_S = 0.05

@@ -58,12 +58,17 @@ def connect_to_applications(context: Context, side: Proxies, keys: Collection[st
 
 def read_addresses(context: Context, side: Proxies, keys: Collection[str]) -> dict[str, list[str]]:
     """Return the first ready addresses of exported ports as ``HOST:PORT``."""
-    namespace = "" if context.federation.is_shared(side.place) else side.place.namespace
+    exports = [each for each in View(config=side.config).exports if each["key"] in keys]
+    services = (each["member"]["service"] if "member" in each else each["service"] for each in exports)
+    homes = {service.rpartition("/")[0] or side.place.namespace for service in services}
+    if not homes:
+        return {}
+    namespace = homes.pop() if len(homes) == 1 else ""  # a team may list only its own namespace
     slices = context.kube[side.place.datacenter].list(
         "endpointslices.v1.discovery.k8s.io", namespace, selector="kubernetes.io/service-name"
     )
     view = View(config=side.config, slices=slices)
-    return {each["key"]: direct_tests.list_addresses(view, each) for each in view.exports if each["key"] in keys}
+    return {each["key"]: direct_tests.list_addresses(view, each) for each in exports}
 
 
 def connect(context: Context, side: Proxies, addresses: Collection[str]) -> dict[str, str]:
