@@ -156,7 +156,7 @@ def test_hanging_api_server_is_skipped_after_the_first_step(
         silent = KubeClient("aks", kubeconfig(tmp_path / "config", url, CertificateFiles(tmp_path).certificate))
         seen = Trace(replace(context, kube={**context.kube, hung: silent}, consul=consul), ROUTE)()
 
-    requested = (API_SERVER, gather.SERVER_CA, gather.GOSSIP_KEY, gather.DNS_CONFIG)
+    requested = (API_SERVER, gather.SERVER_CA, gather.GOSSIP_KEY, gather.DNS_CONFIG, gather.VOLUMES)
     assert len(taken) == len(requested)
     assert all("within 0.05 s" in get_error(seen, name, hung) for name in requested)
     assert measure.UNREACHABLE in {
