@@ -17,6 +17,7 @@ from datapath.records import CLIENT, DELAY_S, call, connect, read_record, wait_f
 from datapath.sockets import WAIT_S, reset
 from datapath.web_pods import HANG, run_pods
 
+from meshkit.lab import toolchain
 from meshkit.services.expose.pod.recorder import ANSWERED_CONNECTIONS
 from meshkit.services.expose.pod.status import is_failing
 
@@ -204,7 +205,9 @@ def test_busy_port_keeps_rare_failures_and_joined_samples(mesh, application):
 
 
 @pytest.mark.long
-def test_overflow_from_a_local_pod_is_no_failure(tmp_path):
+@pytest.mark.parametrize("find_envoy", [toolchain.proxy_envoy, toolchain.envoy])
+def test_overflow_from_a_local_pod_is_no_failure(tmp_path, monkeypatch, find_envoy):
+    monkeypatch.setattr(toolchain, "proxy_envoy", find_envoy)
     with Mesh(tmp_path) as mesh, run_pods(2) as (near, far):
         port = mesh.expose("spared", "http", {"overflow": (503,)}, aks=near.port, eks=far.port)
         observed = [call(port)]

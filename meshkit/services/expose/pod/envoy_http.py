@@ -185,7 +185,7 @@ def create_exit(view: View, *, is_for_uploads: bool = False) -> Json:
     copies = [{"append": create_header(HASH_HEADER, f"%REQ({CLIENT_HEADER})%")}]
     if envoy_record.is_enabled(view):
         filters.insert(0, envoy_record.ID_RECEIVER)
-        copies.append(envoy_record.COPY_ID)
+        copies += envoy_record.COPY_ID
     logs = envoy_access_log.create_for_routes(envoy_access_log.SERVING)
     return _create_manager(
         view,

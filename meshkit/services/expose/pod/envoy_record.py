@@ -17,7 +17,7 @@ ID_HEADER = "x-meshkit-envoy-request"
 
 COPY_HEADER = "x-meshkit-request"
 METADATA = "record"
-COPY_ID = {"append": create_header(COPY_HEADER, f"%REQ({ID_HEADER})%")}
+COPY_ID: tuple[Json, ...] = ({"remove": COPY_HEADER}, {"append": create_header(COPY_HEADER, f"%REQ({ID_HEADER})%")})
 ID_RECEIVER = create_extension(
     "record",
     "filters.http.header_to_metadata.v3.Config",
@@ -25,15 +25,16 @@ ID_RECEIVER = create_extension(
         {"header": COPY_HEADER, "on_header_present": {"metadata_namespace": METADATA, "key": "id"}, "remove": True}
     ],
 )
-"""A mutation and a filter that keep the ID for the serving proxy's log, and away from the application."""
+"""Mutations and a filter that keep the ID for the serving proxy's log, and away from the application."""
 
 OWN_AGENTS = "meshkit"
 """The start of the header User-Agent in meshkit's test requests and probes."""
 
 OVERALL_SHARE = "meshkit.record"
 MILLION = 1_000_000
-USUAL_IDS = "|".join(f"{level}.{start}.*" for level, start in enumerate(SAMPLED_IDS))
-NOTABLE_IDS = "|".join(f".{level}{start}.*" for level, start in enumerate(SAMPLED_IDS))
+USUAL_IDS = "(?:" + "|".join(f"{level}[0-9]{start}" for level, start in enumerate(SAMPLED_IDS)) + ").*"
+NOTABLE_IDS = "[0-9](?:" + "|".join(f"{level}{start}" for level, start in enumerate(SAMPLED_IDS)) + ").*"
+"""Each dot enlarges the compiled pattern, whose size Envoy 1.36 limits."""
 
 
 def is_enabled(view: View) -> bool:
@@ -71,7 +72,7 @@ def create_for_exit() -> Json:
         matcher = {"filter": METADATA, "path": [{"key": "id"}], "value": value}
         return {"metadata_filter": {"matcher": matcher, "match_if_key_not_found": False}}
 
-    fields = {"key": "%ROUTE_NAME%", "id": f"%DYNAMIC_METADATA({METADATA}:id):40%", "peer": "%DOWNSTREAM_PEER_URI_SAN%"}
+    fields = {"key": "%ROUTE_NAME%", "id": f"%DYNAMIC_METADATA({METADATA}:id)%", "peer": "%DOWNSTREAM_PEER_URI_SAN%"}
     return _create_http_log(fields, match(USUAL_IDS), match(NOTABLE_IDS))
 
 
