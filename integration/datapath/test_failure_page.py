@@ -17,7 +17,6 @@ def mesh(tmp_path_factory):
     with Mesh(tmp_path_factory.mktemp("mesh")) as made:
         for each in made.pods.values():
             each.tell(siblings=[])
-            wait_for(lambda each=each: get(each.ports["AGENT_PORT"], "/ready")[0] == 200, "the start of the proxy")
         yield made
 
 
@@ -43,6 +42,8 @@ def test_any_proxy_reports_the_failures_of_its_siblings_without_paths(mesh):
     with run_pods(1) as (pod,):
         pod.status = 500
         port = mesh.expose("web", "http", eks=pod.port)
+        for proxy in mesh.pods.values():
+            wait_for(lambda proxy=proxy: get(proxy.ports["AGENT_PORT"], "/ready")[0] == 200, "the start of the proxy")
         idle = mesh.server()
         idle.tell(siblings=[mesh.caller.ports["AGENT_PORT"]])
 
