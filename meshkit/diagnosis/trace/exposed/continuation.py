@@ -23,7 +23,7 @@ BEFORE: frozenset[Hop] = frozenset({"source pod", "dns", "egress policy", "netwo
 """The hops of the first trace that the trace of the exposure doesn't pass."""
 REPLACED: frozenset[Hop] = frozenset({"network", "service", "destination pod"})
 """The hops of the first trace that the exposure's lookup and source sidecar stand for."""
-DELAYS = frozenset({"network_slow", "packet_loss", "envoy_slow"})
+DELAYS = frozenset({"network_slow", "packet_loss", "envoy_slow", "requests_slow"})
 """The causes behind the proxies that the first trace takes for a slow application."""
 
 

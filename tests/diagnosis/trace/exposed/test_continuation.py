@@ -29,6 +29,7 @@ WORKING = create(PATH, "healthy")
 FLAKY = create(PLAIN_HOPS, "degraded", "intermittent", "application")
 GUARDED = replace(WORKING, other_findings=(Finding("jwt_required", "destination sidecar", "eks", "", "", "", "note"),))
 DOWN = create(PATH, "broken", "application_no_pods", "service")
+FAILING = replace(create(PATH, "broken", "requests_failing", "service"), has_failing_callers=True)
 KILLED = create(PATH, "degraded", "exposure_oom_kill", "service")
 
 
@@ -38,7 +39,7 @@ KILLED = create(PATH, "degraded", "exposure_oom_kill", "service")
         (ANSWERED, WORKING, "healthy", None),
         (ANSWERED, KILLED, "degraded", "exposure_oom_kill"),
         (ANSWERED, DOWN, "degraded", "application_no_pods"),
-        (ANSWERED, create(PATH, "broken", "requests_failing", "service"), "broken", "requests_failing"),
+        (ANSWERED, FAILING, "broken", "requests_failing"),
         (ANSWERED, create(PATH, "broken", "caller_egress_denied", "lookup"), "degraded", "caller_egress_denied"),
         (CONNECTED, DOWN, "broken", "application_no_pods"),
         (CONNECTED, create(PATH, "unknown"), "unknown", None),
