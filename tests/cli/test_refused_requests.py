@@ -55,7 +55,7 @@ FACTS = {
     "expose list": list_exposures,
     "expose proxies": list,
     "traffic": lambda found: found["flows"],
-    "traffic --requests": lambda found: found["requests"],
+    "traffic --requests": lambda found: [(each["source"], each["outcome"]) for each in found["requests"]],
     TRACE: list_trace,
     "trace eks/frontend aks/backend": list_trace,
     "probe results": lambda found: found["series"],
@@ -178,6 +178,8 @@ def add_activity(shop, *, is_broken):
         cluster.answer = lambda *_, page=page: (200, json.dumps(page))
         store(world, name, "mesh-probe-results-0", packed(stored))
     if is_broken:
+        failed = {"key": "api.8080", "side": "calling", "at": 1000, "duration_s": 1, "age_s": 9, "outcome": "failed"}
+        shop.pages["/requests"]["requests"] = [failed]
         shop.states["eks"] = NO_PODS
         shop.answer("source no_healthy_upstream")
 
