@@ -11,6 +11,9 @@ SYMPTOMS = frozenset({"requests_failing", "requests_slow"})
 STATUS_SYMPTOMS = frozenset({"proxies_no_response", "proxies_handshakes_failing"})
 """In ``status``, these codes name the proxies only as witnesses, and their fix is a trace."""
 
+NOT_COMPARED = "configuration_drift"
+"""With this code, ``status`` tells the on-call role that it can't read Helm's releases."""
+
 HOPS = {
     "caller": "lookup",
     "proxy": "{side} sidecar",
@@ -61,7 +64,7 @@ def score(fault, replicas, client, trace, status):
     """Return the score of a case. ``fault`` is None in a clean run, and a command that printed no JSON has ``{}``."""
     cause = trace.get("cause")
     findings = [("trace", each) for each in (cause, *trace.get("other_findings", ())) if each]
-    findings += [("status", each) for each in status.get("problems", ())]
+    findings += [("status", each) for each in status.get("problems", ()) if each["code"] != NOT_COMPARED]
     blamed = [
         f"{command}: {each['code']}"
         for command, each in findings

@@ -110,7 +110,8 @@ class PathBaseline(NamedTuple):
 
 
 def _find(known: OrderedDict[int, Baseline], name: int, now: float) -> Baseline:
-    found = known[name] = known.pop(name, None) or Baseline(now)
+    found = known.pop(name) if name in known else Baseline(now)
+    known[name] = found
     if len(known) > MAX_BASELINES:
         known.popitem(last=False)
     return found

@@ -118,6 +118,7 @@ class Observations(TypedDict, total=False):
     abandoned: Mapping[tuple[str, str], int]
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]
+    entrance_tests: Sequence[dict[str, Series]]
     connected_at: Mapping[str, float]
     envoy_fault: str
     withdrawn: str
