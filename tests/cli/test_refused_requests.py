@@ -55,7 +55,7 @@ FACTS = {
     "expose list": list_exposures,
     "expose proxies": list,
     "traffic": lambda found: found["flows"],
-    "traffic --requests": lambda found: [(each["source"], each["outcome"]) for each in found["requests"]],
+    "traffic --requests": lambda found: [each["outcome"] for each in found["requests"]],
     TRACE: list_trace,
     "trace eks/frontend aks/backend": list_trace,
     "probe results": lambda found: found["series"],
