@@ -48,7 +48,7 @@ class _Search:
     def require_permissions(self) -> None:
         """Raise ForbiddenError if the user may not search a cluster that has a release, or may have the only ones."""
         releases = release_status.group(self.seen).values()
-        for errors in [self.find_missing(each) for each in releases] or [self.errors]:
+        for errors in [self.find_missing(each) for each in releases] or [dict(self.errors)]:
             denials.require_none((f"the releases in {name}", error.text) for name, error in errors.items())
 
     def require_complete(self, sightings: Mapping[str, Sighting]) -> list[ClusterChange]:
