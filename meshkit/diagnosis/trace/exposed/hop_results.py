@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.problems import Hop
+from meshkit.base.model.thresholds import is_lossy
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
@@ -54,8 +55,9 @@ def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:
 
 def _summarize_tests(evidence: ExposedEvidence, hop: Hop, tested: legs.Legs) -> HopResult:
     sent = legs.count_sent(tested)
+    bad = legs.count_faults(tested).total()
     targets = len({each.target for each in tested})
-    detail = f"{sent - legs.count_faults(tested).total()} of {sent} test connections had no fault"
+    detail = f"{sent - bad} of {sent} test connections had no fault"
     took_s = None
     if hop == "network":
         took_s = min((each.rtt_s for each in legs.select(tested, Entry.LINK) if each.rtt_s), default=evidence.rtt_s)
@@ -65,7 +67,8 @@ def _summarize_tests(evidence: ExposedEvidence, hop: Hop, tested: legs.Legs) -> 
         detail = f"{targets} ready pod{'' if targets == 1 else 's'}; {detail}"
     if legs.is_faulty(tested):
         return HopResult(hop, "unknown", None, "its test connections also pass the faulty hop")
-    return HopResult(hop, "passes" if sent >= legs.ENOUGH * targets else "unknown", took_s or None, detail)
+    passes = sent >= legs.ENOUGH * targets and not is_lossy(bad, sent)
+    return HopResult(hop, "passes" if passes else "unknown", took_s or None, detail)
 
 
 def _describe_untested(evidence: ExposedEvidence, hop: Hop) -> HopResult:

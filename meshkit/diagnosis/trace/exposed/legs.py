@@ -10,9 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import groupby
 from statistics import median_low
 
-from meshkit.base.model.thresholds import is_lossy
+from meshkit.base.model.thresholds import SLOW_STEP_S, is_lossy
 from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED, Series
 
 SLOW = "were slow"
@@ -20,6 +21,9 @@ DELAYS = frozenset({SLOW, RESENT})
 
 ENOUGH = 100
 """The connections for each replica. They miss a fault that hits 5% of them in 1 of 170 traces."""
+
+PAUSE_LENGTH = 4
+"""A pause of a busy node delays at least this many connections in a row."""
 
 CONTRAST = 5
 MIN_EXCESS = 6
@@ -104,6 +108,13 @@ def count_sent(legs: Legs) -> int:
 def count_faults(legs: Legs) -> Counter[str]:
     """Return how often each fault has occurred."""
     return sum((Counter(each.faults) for each in legs), Counter())
+
+
+def count_slow(delays_s: Sequence[float]) -> int:
+    """Return how many of a series' connections were slow. A pause hits all pods of a node, so it shows no place."""
+    runs = (list(run) for _, run in groupby(delays_s, key=lambda each: each > SLOW_STEP_S / 2))
+    kept = (run for run in runs if not PAUSE_LENGTH <= len(run) < len(delays_s))
+    return sum(each > SLOW_STEP_S for run in kept for each in run)
 
 
 def is_dead(legs: Legs) -> bool:

@@ -71,6 +71,7 @@ class _Loop:
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self._selector = selector
         self._now = 0.0
+        self._answers: list[tuple[_Attempt, float]] = []
 
     def run(self, waiting: deque[Target], spread_s: float) -> None:
         pause_s = max(spread_s / max(len(waiting), 1), 1 / MAX_RATE)
@@ -85,6 +86,8 @@ class _Loop:
                 step(key.data)
             self._end_late_attempts()
             self._now += min(time.monotonic() - began, MAX_STEP_S)
+        for attempt, at in sorted(self._answers, key=lambda each: each[0].began):
+            attempt.target.series["times_s"].append(round(at - attempt.began, 3))
 
     def _start(self, target: Target) -> None:
         connection = socket.socket()
@@ -143,4 +146,4 @@ class _Loop:
         if fault:
             series["faults"][fault] = series["faults"].get(fault, 0) + 1
         else:
-            series["times_s"].append(round(self._now - attempt.began, 3))
+            self._answers.append((attempt, self._now))

@@ -98,3 +98,10 @@ def test_link_loses_packets_only_if_resent_ones_arrive(how, code):
     evidence = replace(WORKING, legs=spoil(lambda leg: leg.entry in PATH[:2], how, share=0.2))
 
     assert [each.code for each in find_causes(evidence) if each.hop == "network"] == [code]
+
+
+@pytest.mark.parametrize(
+    ("delays_s", "slow"), [([0, 1, 0, 0, 1, 1, 0], 3), ([1] * 7, 7), ([0, 0.9, 0.7, 0.6, 0.4, 0.2, 0], 0)]
+)
+def test_one_pause_makes_no_connection_slow(delays_s, slow):
+    assert legs.count_slow(delays_s) == slow

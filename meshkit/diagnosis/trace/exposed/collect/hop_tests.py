@@ -10,7 +10,6 @@ from urllib.parse import urlencode
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
-from meshkit.base.model.thresholds import SLOW_STEP_S
 from meshkit.base.pod import gateways
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.concurrent_calls import call_all
@@ -118,6 +117,6 @@ class _Tests:
 
 
 def _add_slow(leg: Leg, series: Series, rtt_s: float) -> Leg:
-    limit_s = SLOW_STEP_S + ROUND_TRIPS.get(leg.entry, 0) * rtt_s
-    slow = sum(took_s > limit_s for took_s in series["times_s"])
+    network_s = ROUND_TRIPS.get(leg.entry, 0) * rtt_s
+    slow = legs.count_slow([took_s - network_s for took_s in series["times_s"]])
     return replace(leg, faults={**leg.faults, legs.SLOW: slow}) if slow else leg
