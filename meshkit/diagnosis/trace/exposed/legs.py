@@ -94,6 +94,11 @@ class Fault:
     is_outgoing: bool = False
     """Whether the replicas opened the connections."""
 
+    @property
+    def share(self) -> float:
+        """The share of the connections that had a fault."""
+        return count_faults(self.legs).total() / count_sent(self.legs)
+
 
 def select(legs: Iterable[Leg], entry: Entry) -> list[Leg]:
     """Return the legs with one entry."""
@@ -148,18 +153,21 @@ def keep_usable(legs: Legs) -> list[Leg]:
 
 
 def locate(legs: Legs) -> Fault | None:
-    """Return the faulty part that explains the legs."""
-    return (
-        _find_origin(select(legs, Entry.DESTINATION_GATEWAY), Entry.SERVING_PROXY)
-        or _find_target(legs, Entry.SERVING_PROXY)
-        or _find_target(legs, Entry.DESTINATION_GATEWAY)
-        or _find_origin(select(legs, Entry.SOURCE_GATEWAY), Entry.CALLING_PROXY)
-        or _find_target(legs, Entry.CALLING_PROXY)
-        or _find_in_network(legs)
-        or _find_source_gateway(legs)
-        or _find_origin(select(legs, Entry.APPLICATION), Entry.SERVING_PROXY)
-        or _find_target(legs, Entry.APPLICATION)
+    """Return the faulty part that explains the legs. A few faults at an inner part can't explain many."""
+    candidates = (
+        _find_origin(select(legs, Entry.DESTINATION_GATEWAY), Entry.SERVING_PROXY),
+        _find_target(legs, Entry.SERVING_PROXY),
+        _find_target(legs, Entry.DESTINATION_GATEWAY),
+        _find_origin(select(legs, Entry.SOURCE_GATEWAY), Entry.CALLING_PROXY),
+        _find_target(legs, Entry.CALLING_PROXY),
+        _find_in_network(legs),
+        _find_source_gateway(legs),
+        _find_origin(select(legs, Entry.APPLICATION), Entry.SERVING_PROXY),
+        _find_target(legs, Entry.APPLICATION),
     )
+    found = [each for each in candidates if each]
+    worst = max((each.share for each in found), default=0)
+    return next((each for each in found if each.share * CONTRAST >= worst), None)
 
 
 def _find_origin(legs: Legs, entry: Entry) -> Fault | None:

@@ -7,7 +7,7 @@ from collections import Counter
 
 from meshkit.base.pod.errors import RequestError
 from meshkit.services.expose.pod import envoy, handshakes, outcomes, refusals, self_tests
-from meshkit.services.expose.pod.names import READY
+from meshkit.services.expose.pod.names import READY, UNREACHABLE
 from meshkit.services.expose.pod.recorder import Recorder
 from meshkit.services.expose.pod.state import SharedState, Snapshot
 from meshkit.services.expose.pod.status_report import describe_import
@@ -64,11 +64,14 @@ def _count_abandoned(snapshot: Snapshot, results: outcomes.Results) -> Counter[t
 
 
 def _list_used_datacenters(snapshot: Snapshot, port: Import) -> list[str]:
-    """Return the datacenters whose responses reach a port's callers. Leave out those with a known problem."""
+    """Return the datacenters whose responses reach a port's callers.
+
+    Leave out those that report a problem themselves. Unreachable ones count, because a partial fault makes them flap.
+    """
     if snapshot.applied.get_routing(port).spares:
         return list(port["peers"])
     return [
         name
         for name, each in describe_import(snapshot, port).items()
-        if each["weight"] and each["state"] == READY and not each["failure"]
+        if each["weight"] and each["state"] in (READY, UNREACHABLE) and not each["failure"]
     ]
