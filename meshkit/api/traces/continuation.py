@@ -21,7 +21,7 @@ from meshkit.diagnosis.trace.exposed.causes.application import READ_LOGS
 from meshkit.diagnosis.trace.exposed.collect import exports, imports
 from meshkit.diagnosis.trace.exposed.collect.ports import MAX_MEMBERS, find_imported
 from meshkit.diagnosis.trace.exposed.continuation import Handover
-from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target, TraceOptions
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context

@@ -17,8 +17,8 @@ from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.collect import ports
 from meshkit.diagnosis.trace.exposed.collect.gather import trace_ports
 from meshkit.diagnosis.trace.exposed.collect.requests import Request
-from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.mesh.collect import gather
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions

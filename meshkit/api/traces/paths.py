@@ -11,7 +11,7 @@ from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.plain.arguments import ObjectName, Target
 
 if TYPE_CHECKING:
-    from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
+    from meshkit.diagnosis.trace.exposed.path import ExposedPath
     from meshkit.mesh.federation.context import Context
 
 

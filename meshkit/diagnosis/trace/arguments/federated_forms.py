@@ -7,9 +7,9 @@ import re
 from meshkit.base.errors import UsageError
 from meshkit.base.model.exposure import Place
 from meshkit.diagnosis.trace.arguments.plain_forms import NAME
+from meshkit.diagnosis.trace.common.dns_labels import LABEL
 from meshkit.diagnosis.trace.engine.hops import ServiceRef
 from meshkit.diagnosis.trace.exposed.names import ZONES, ExposedName, Origin, parse_host
-from meshkit.diagnosis.trace.plain.arguments import LABEL
 from meshkit.mesh.consul.names import SERVICE_NAME
 
 ORIGIN = re.compile(rf"([^/]+)/({LABEL})(?:/({NAME}))?")

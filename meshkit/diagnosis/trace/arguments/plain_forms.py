@@ -10,15 +10,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from meshkit.base.errors import UsageError
+from meshkit.diagnosis.trace.common.dns_labels import LABEL
 from meshkit.diagnosis.trace.exposed.names import parse_host
-from meshkit.diagnosis.trace.plain.arguments import (
-    LABEL,
-    MAX_PORT,
-    ObjectName,
-    Target,
-    create_destination_error,
-    parse_target,
-)
+from meshkit.diagnosis.trace.plain.arguments import MAX_PORT, ObjectName, Target, create_destination_error, parse_target
 
 NAME = r"[a-z0-9][-a-z0-9.]{0,252}"
 MAX_LENGTH = 2048

@@ -6,11 +6,10 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cached_property
-from typing import Literal
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value
-from meshkit.base.model.exposure import ExposedPort, Exposure, Place
+from meshkit.base.model.exposure import Place
 from meshkit.base.model.nodes import LostNode
 from meshkit.base.model.problems import Hop
 from meshkit.base.model.shared_exposure import is_controller
@@ -21,6 +20,7 @@ from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR, DataSource, Po
 from meshkit.diagnosis.trace.common.pod_traits import describe_shared
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import NOT_ADMITTED, REFUSAL
 from meshkit.services.expose.pod.status import (
@@ -48,68 +48,9 @@ RECORD = "recorded requests"
 """The names of data sources. NETWORK stands for the trace between the mesh probes."""
 
 
-Obstacle = Literal["", "export", "operator", "namespace"]
-"""What keeps a cluster from importing an exported Service, if that is known."""
-
-
 def has_failed(answer: Json) -> bool:
     """Return whether a test request got no response, a proxy's error or a server error."""
     return bool(answer["error"] or answer["status"] >= SERVER_ERROR)
-
-
-@dataclass(frozen=True)
-class ExposedPath:
-    """A path to one port in one datacenter. ``caller`` has the imported Service that the pods in ``origin`` use."""
-
-    exposure: Exposure
-    port: ExposedPort
-    origin: Place
-    caller: Place
-    server: Place
-    workload: str = ""
-    obstacle: Obstacle = ""
-    conflicts: tuple[str, ...] = ()
-    """How the clusters' ServiceExports differ. Only traces read this."""
-
-    @property
-    def key(self) -> str:
-        """The port's name in the proxies."""
-        return self.exposure.get_key(self.port)
-
-    @property
-    def address(self) -> str:
-        """The address that callers use."""
-        return f"{self.exposure.dns_name}:{self.port.port}"
-
-    @property
-    def home(self) -> Place:
-        """The application's namespace. It differs from ``server`` if the proxies are shared."""
-        return Place(self.server.datacenter, self.exposure.namespace)
-
-    @property
-    def host(self) -> str:
-        """The host outside Kubernetes, or an empty string."""
-        return next(each.host for each in self.exposure.sources if each.datacenter == self.server.datacenter)
-
-    @property
-    def application(self) -> str:
-        """The argument of ``kubectl logs`` for the application. A StatefulSet's pods are named like their hosts."""
-        name = self.exposure.pod_hostname
-        is_address = name.replace("-", "").isdigit()
-        return name if name and not is_address else f"service/{self.exposure.service}"
-
-    @property
-    def crosses(self) -> bool:
-        """Whether the path passes mesh gateways."""
-        return self.caller.datacenter != self.server.datacenter
-
-    @property
-    def is_exposed(self) -> bool:
-        """Whether the exposure names the caller."""
-        return self.caller in self.exposure.callers
-
-    def __str__(self) -> str:
-        return f"{self.origin}{f'/{self.workload}' if self.workload else ''} to {self.home}/{self.address}"
 
 
 @dataclass(frozen=True)

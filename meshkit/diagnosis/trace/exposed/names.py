@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.shared_exposure import OWN_ZONE, STANDARD_ZONE
-from meshkit.diagnosis.trace.plain.arguments import LABEL
+from meshkit.diagnosis.trace.common.dns_labels import LABEL
 
 ZONES = "|".join(map(re.escape, (STANDARD_ZONE, OWN_ZONE)))
 FULL_NAME = re.compile(rf"(?:({LABEL}\.{LABEL})\.)?({LABEL})\.({LABEL})\.svc\.(?:{ZONES})\.?")

@@ -18,7 +18,7 @@ Via = Literal["auto", "ephemeral", "stand-in", "objects"]
 DEFAULT_PORTS = {"http": 80, "https": 443, "h2c": 80, "h2": 443, "grpcs": 443}
 MAX_PORT = 65_535
 MAX_CONNECTIONS = 1000
-LABEL = r"[a-z0-9][-a-z0-9]{0,62}"
+
 HOST = re.compile(r"(?=.{1,254}$)([-\w]{1,63}\.)*[-\w]{1,63}\.?", re.ASCII)
 
 

@@ -12,8 +12,8 @@ from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.diagnosis.trace.exposed.evidence import ExposedPath, Obstacle
 from meshkit.diagnosis.trace.exposed.names import ExposedName
+from meshkit.diagnosis.trace.exposed.path import ExposedPath, Obstacle
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.exports import reader
 from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, TOO_MANY_RANGES, Problem, State

@@ -24,8 +24,9 @@ from meshkit.diagnosis.trace.exposed.collect.survey import (
     read_gateways,
     read_proxies,
 )
-from meshkit.diagnosis.trace.exposed.evidence import HOP_TESTS, NETWORK, REQUEST, ExposedEvidence, ExposedPath
+from meshkit.diagnosis.trace.exposed.evidence import HOP_TESTS, NETWORK, REQUEST, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import find_causes
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.mesh.collect.gather import Trace
 from meshkit.diagnosis.trace.mesh.evidence import API_SERVER, Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude

@@ -13,8 +13,8 @@ from meshkit.diagnosis.trace.engine.hops import ServicePath
 from meshkit.diagnosis.trace.engine.result import PathService
 from meshkit.diagnosis.trace.exposed.collect import exports
 from meshkit.diagnosis.trace.exposed.collect.exports import ExportName
-from meshkit.diagnosis.trace.exposed.evidence import ExposedPath
 from meshkit.diagnosis.trace.exposed.names import ExposedName, Origin
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.mesh.collect.gather import READ_END_S
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.services.expose import members

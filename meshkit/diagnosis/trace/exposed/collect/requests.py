@@ -12,7 +12,8 @@ from meshkit.base.process.repeats import repeated
 from meshkit.clusters.programs.program import Program
 from meshkit.diagnosis.trace.common.headers import Headers
 from meshkit.diagnosis.trace.exposed.collect import connections
-from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, ExposedPath, Proxies, has_failed
+from meshkit.diagnosis.trace.exposed.evidence import ROUND_TRIPS, ExposedEvidence, Proxies, has_failed
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.diagnosis.trace.plain.arguments import encode_path
 from meshkit.mesh.federation.context import Context
 from meshkit.services.expose import proxy_status

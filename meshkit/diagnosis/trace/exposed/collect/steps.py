@@ -9,7 +9,8 @@ from typing import Any
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import DataSource
-from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 
 STEP_S = 40.0
 CONCURRENT_CALLS = 8

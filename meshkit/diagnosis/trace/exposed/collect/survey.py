@@ -13,8 +13,9 @@ from meshkit.diagnosis.trace.exposed import summary
 from meshkit.diagnosis.trace.exposed.collect import applications, connections, namespaces, records
 from meshkit.diagnosis.trace.exposed.collect.gateway_routes import read_routes
 from meshkit.diagnosis.trace.exposed.collect.steps import CONCURRENT_CALLS, STEP_S, Paths, add_results
-from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence, ExposedPath
+from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.diagnosis.trace.exposed.legs import Entry, Leg
+from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.mesh.federation.context import Context
 from meshkit.services.exports import reader
 from meshkit.services.expose.planning.configs import get_identity
