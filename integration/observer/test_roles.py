@@ -164,7 +164,18 @@ def test_nothing_readable_contains_a_secret(world):
 
 @pytest.mark.parametrize("command", ["status", "check", "check --deep", "expose list", "traffic --for 1s"])
 def test_command_works_for_on_call(world, command):
-    world.on_call.meshkit(*command.split())
+    assert "forbidden" not in world.on_call.meshkit(*command.split()).stdout
+
+
+def test_command_shows_scheduled_probes_to_on_call(world):
+    world.admin.meshkit("probe", "schedule", "--yes")
+    try:
+        wait_for(lambda: "rpc" in world.on_call.meshkit("probe", "results", check=False).stdout, "the first results")
+        for command in (["probe", "results"], ["status"]):
+            done = world.on_call.meshkit(*command)
+            assert "forbidden" not in done.stdout + done.stderr
+    finally:
+        world.admin.meshkit("probe", "schedule", "delete", "--yes")
 
 
 @each_role

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
 from meshkit.diagnosis.trace.issues import DoctorReport, Issue
 from meshkit.report.formatting import count
 from meshkit.report.trace import SIGNS, finding_as_json
+
+DENIED_RESOURCE = re.compile(r'cannot \w+ resource "([^"]+)"')
 
 
 def as_text(report: DoctorReport) -> str:
@@ -32,11 +35,20 @@ def _lines(report: DoctorReport) -> Iterator[str]:
         yield from _issue(issue)
     if report.unavailable:
         yield "these items could not be checked:"
-        yield from (f"  {name}: {why}" for name, why in report.unavailable)
+        yield from _list_unavailable(report)
     warnings = sum(issue.severity == "warning" for issue in report.issues)
     traced = f"{count(len(report.traced), 'path')} traced in {report.took_s:.1f} s"
     incomplete = "" if report.is_complete else "; the result is incomplete"
     yield f"{count(report.errors, 'error')}, {count(warnings, 'warning')}; {traced}{incomplete}"
+
+
+def _list_unavailable(report: DoctorReport) -> Iterator[str]:
+    """Yield a line for each item, but only one for all that lack a permission. The on-call role lacks dozens."""
+    denied = {name: found[1] for name, why in report.unavailable if (found := DENIED_RESOURCE.search(why))}
+    yield from (f"  {name}: {why}" for name, why in report.unavailable if name not in denied or len(denied) == 1)
+    if len(denied) > 1:
+        resources = ", ".join(sorted(set(denied.values())))
+        yield f"  {len(denied)} items need permissions for {resources}; --output json lists them"
 
 
 def _issue(issue: Issue) -> Iterator[str]:
