@@ -236,4 +236,4 @@ def _store_mesh_trace(evidence: ExposedEvidence, traced: tuple[Evidence, Diagnos
         evidence = add_error(evidence, NETWORK, error or MeshkitError("the mesh probes opened no test connections"))
     evidence = replace(evidence, mesh=diagnosis)
     is_explained = any(each.severity == "error" for each in list_probed(evidence))  # that says more than a place
-    return replace(evidence, legs=()) if is_explained else evidence
+    return replace(evidence, legs=legs.select(evidence.legs, legs.Entry.CALLING_PROXY)) if is_explained else evidence
