@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.kubernetes import is_ready
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.diagnosis.trace.common.evidence import SERVER_ERROR
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
@@ -193,8 +194,11 @@ def _test_hops(context: Context, found: Paths) -> Paths:
 
 
 def _can_test_hops(evidence: ExposedEvidence) -> bool:
-    """Return whether both ends have proxies, and no known fault would make their test connections fail."""
+    """Return whether both ends have proxies and gateways, and no known fault would make their test connections fail."""
     if not (evidence.path.is_exposed and evidence.source.serving and evidence.destination.serving):
+        return False
+    ends = [evidence.gateway_pods.get(side.place.datacenter) for side, _ in evidence.sides]
+    if any(pods is not None and not any(map(is_ready, pods)) for pods in ends):
         return False
     return not any(
         each.code in EXPLAIN_FAULTS or (each.severity == "error" and each.hop != "service")
@@ -213,7 +217,8 @@ def _trace_mesh(context: Context, found: Paths) -> Paths:
 def _needs_mesh_trace(evidence: ExposedEvidence) -> bool:
     """Return whether these hops can change the result. A request that succeeds doesn't rule out packet loss."""
     if whole_path := legs.select(evidence.legs, legs.Entry.SOURCE_GATEWAY):
-        return legs.is_dead(whole_path)
+        is_at_proxies = evidence.fault and evidence.fault.entry in (legs.Entry.CALLING_PROXY, legs.Entry.SERVING_PROXY)
+        return legs.is_dead(whole_path) and not is_at_proxies
     if evidence.succeeded and not evidence.is_elsewhere:
         return True
     findings = find_causes(evidence)
