@@ -181,9 +181,11 @@ def test_command_shows_scheduled_probes_to_on_call(world):
 @each_role
 @pytest.mark.parametrize("service", ["web", "api"])
 def test_command_trace_has_administrators_hops(world, role, service):
+    """The last hop is left out, because it depends on the number of recent calls."""
+
     def trace(lab):
         found = json.loads(lab.meshkit("trace", f"{world.near}/shop", f"{world.far}/shop/{service}", "-ojson").stdout)
-        return found["verdict"], [(hop["name"], hop["verdict"]) for hop in found["hops"]]
+        return found["verdict"], [(hop["hop"], hop["verdict"]) for hop in found["hops"][:-1]]
 
     assert trace(getattr(world, role)) == trace(world.admin)
 

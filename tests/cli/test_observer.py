@@ -66,7 +66,7 @@ def test_rotation_replaces_token(run, world, command):
 
 
 def test_rendered_files_have_observer_without_its_token(run, world, tmp_path):
-    run(f"render --as argocd --repo-url https://git.example/mesh.git --output-dir {tmp_path / 'git'}")
+    run(f"render --output-dir {tmp_path / 'git'}")
     text = "".join(path.read_text() for path in (tmp_path / "git").rglob("*.yaml"))
     assert "observer.zip" in text
     assert world.clusters["aks"].find(SECRET)["data"]["token"] not in text
