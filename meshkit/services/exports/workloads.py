@@ -27,6 +27,7 @@ PROGRAM = Program(
         "meshkit/services/exports/pod/*.py",
         "meshkit/services/expose/planning/*.py",
         "meshkit/services/expose/pod/endpoints.py",
+        "meshkit/services/expose/pod/hop_results.py",
         "meshkit/services/expose/pod/names.py",
         "meshkit/services/expose/pod/record_sampling.py",
         "meshkit/services/expose/pod/status.py",
