@@ -9,6 +9,7 @@ from datapath.sockets import Balancer
 from datapath.web_pods import run_pods
 
 from meshkit.services.expose.pod.hop_results import REFUSED, RESET, SILENT
+from meshkit.services.expose.pod.hop_tests import POD_SHARE
 
 COUNT = 20
 
@@ -39,7 +40,7 @@ def test_proxies_answer_without_application_or_record(mesh, name):
     assert not mesh.caller.read()["outcomes"]
 
 
-@pytest.mark.parametrize(("name", "expected"), [("web", [COUNT]), ("db", [])])
+@pytest.mark.parametrize(("name", "expected"), [("web", [POD_SHARE * COUNT]), ("db", [])])
 def test_only_pods_of_http_ports_get_connections(mesh, name, expected):
     assert count_answers(run_tests(mesh, name, "serving")["pods"]) == expected
 

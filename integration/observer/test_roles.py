@@ -194,7 +194,7 @@ def test_command_of_team_names_other_teams_service_as_hidden(world):
     for command in (["expose", "list"], ["traffic", "--for=1s"], ["traffic", "--requests"]):
         done = world.team.meshkit(*command)
         assert all("not readable" in line for line in done.stdout.splitlines() if "bank" in line)
-        assert "hides 1 more" in done.stderr
+        assert "not that of 1 more" in done.stderr
     refused = world.team.meshkit("traffic", "bank/api", "--requests", check=False)
     assert refused.returncode
     assert "your role includes only" in refused.stderr

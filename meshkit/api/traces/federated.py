@@ -5,13 +5,15 @@ from __future__ import annotations
 import difflib
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import product
 
 from meshkit.api.traces import outages
 from meshkit.api.traces.paths import ExposurePath, SidecarPath
 from meshkit.base import denials
-from meshkit.base.errors import UsageError
+from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.model.federation import Federation
 from meshkit.diagnosis.trace.arguments.readings import Arguments
+from meshkit.diagnosis.trace.engine.cause import AT_DESTINATION
 from meshkit.diagnosis.trace.engine.hops import ServicePath, ServiceRef
 from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.exposed.collect import ports
@@ -19,7 +21,9 @@ from meshkit.diagnosis.trace.exposed.collect.gather import trace_ports
 from meshkit.diagnosis.trace.exposed.collect.requests import Request
 from meshkit.diagnosis.trace.exposed.follow_ups import table as exposed_follow_ups
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
+from meshkit.diagnosis.trace.mesh import request_progress
 from meshkit.diagnosis.trace.mesh.collect import gather
+from meshkit.diagnosis.trace.mesh.evidence import Evidence
 from meshkit.diagnosis.trace.mesh.follow_ups import table as mesh_follow_ups
 from meshkit.diagnosis.trace.plain.arguments import TraceOptions
 from meshkit.mesh.federation.caller import Caller
@@ -58,6 +62,7 @@ def trace_sidecars(context: Context, ends: ServicePath, options: TraceOptions, *
     found = mesh_follow_ups.conclude(context, evidence)
     pair = ends.source.datacenter, ends.destination.datacenter
     _require_permissions(found)
+    _require_network(context, evidence, found)
     found = outages.add_for_mesh(context, found, [pair], ends.destination.service)
     return replace(found, took_s=context.clock.monotonic() - began)
 
@@ -76,6 +81,30 @@ def _require_permissions(found: Diagnosis) -> None:
     """Raise ForbiddenError if a missing permission has left a trace without a verdict."""
     if found.verdict == "unknown":
         denials.require_none(found.unavailable, exit_code=1)
+
+
+def _require_network(context: Context, evidence: Evidence, found: Diagnosis) -> None:
+    """Raise MeshkitError if a request that got no answer may have ended in a network that the user can't test."""
+    ends = evidence.route
+    is_untested = (
+        ends.crosses and not evidence.measurements and any(map(denials.is_denial, evidence.unavailable.values()))
+    )
+    if not (is_untested and evidence.request and found.verdict == "broken" and found.first_broken in AT_DESTINATION):
+        return
+    if request_progress.find_last_hop(evidence) in AT_DESTINATION:
+        return
+    commands = (
+        f"trace an exposed Service, whose proxies test the network: meshkit trace {caller} {server}/{each.hostname}"
+        for each in context.federation.exposures
+        for caller, server in product(each.callers, each.servers)
+        if {caller.datacenter, server.datacenter} == {ends.source.datacenter, ends.destination.datacenter}
+    )
+    raise MeshkitError(
+        f"the request was not seen in {ends.destination.datacenter}, and testing the network needs pods/exec",
+        hint=next(
+            commands, "trace an exported Service, whose proxies test the network. List them: meshkit expose list"
+        ),
+    )
 
 
 def _check_datacenter(federation: Federation, end: ServiceRef) -> None:

@@ -31,7 +31,7 @@ def select_visible(context: Context, exposures: Sequence[Exposure]) -> list[Expo
             f"can't read {what}: your role includes only the Services of namespace {own}",
             hint=f"ask a cluster administrator for the role {ON_CALL} in meshkit's docs/guides/on-call.md",
         )
-    context.observe(Note(f"your role shows only the Services of namespace {own}, and hides {len(hidden)} more"))
+    context.observe(Note(f"your role shows the state of the Services in {own}, but not that of {len(hidden)} more"))
     return visible
 
 

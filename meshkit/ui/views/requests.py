@@ -7,6 +7,7 @@ from urllib.parse import quote
 from meshkit.report import traffic_requests as report
 from meshkit.report.html.components import section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag
+from meshkit.services.expose.pod.names import EXPORT_SEPARATOR
 from meshkit.services.expose.requests.listing import RequestReport
 from meshkit.services.expose.requests.model import SLOW, RecordedRequest
 from meshkit.ui.views.parts import fix, heading, view
@@ -23,7 +24,8 @@ def get_link(service: str) -> str:
 
 def requests(service: str, period: str, found: RequestReport | str) -> Markup:
     """Return the view. ``found`` is a text while the requests aren't available."""
-    title = f"Requests to {service}"
+    name, _, namespace = service.partition(EXPORT_SEPARATOR)
+    title = f"Requests to {namespace}/{name}" if namespace else f"Requests to {name}"
     choices = [
         tag("a", name, href=f"{get_link(service)}?since={name}", aria_current="page" if name == period else "")
         for name in PERIODS

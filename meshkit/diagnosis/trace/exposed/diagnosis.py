@@ -13,6 +13,7 @@ from meshkit.diagnosis.trace.engine.path_kind import count_only
 from meshkit.diagnosis.trace.engine.result import Diagnosis, Tested, Verdict
 from meshkit.diagnosis.trace.exposed.causes import requests
 from meshkit.diagnosis.trace.exposed.causes.degradation import list_path_restarts
+from meshkit.diagnosis.trace.exposed.causes.route import EGRESS_DENIED
 from meshkit.diagnosis.trace.exposed.evidence import CONNECTED, HOP_TESTS, NETWORK, ExposedEvidence
 from meshkit.diagnosis.trace.exposed.findings import EXPOSED_PATH, find_causes
 from meshkit.diagnosis.trace.exposed.hop_results import describe_answer, list_hops
@@ -79,7 +80,7 @@ def diagnose(evidence: ExposedEvidence) -> Diagnosis:
 
 def _describe_requests(evidence: ExposedEvidence, cause: Finding | None) -> tuple[str, ...]:
     """Return what callers notice of the cause, unless that is its evidence."""
-    if not cause or cause.code in {each.code for each in requests.CAUSES}:
+    if not cause or cause.code in {EGRESS_DENIED, *(each.code for each in requests.CAUSES)}:
         return ()
     recent = evidence.recent_requests
     return (f"of the callers, {shared_traits.describe(recent)}",) if shared_traits.group_bad(recent) else ()

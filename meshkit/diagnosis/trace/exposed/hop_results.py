@@ -44,7 +44,7 @@ def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:
     path = evidence.path
     if hop == "lookup":
         verdict: HopVerdict = "passes" if path.exposure.import_name in evidence.source.services else "unknown"
-        return HopResult(hop, verdict, None, f"Service {path.address} ({path.port.protocol}) in {path.caller}")
+        return HopResult(hop, verdict, None, f"Service {path.address} ({path.port.protocol}) in {path.origin}")
     if hop == "service":
         return _measure_application(evidence)
     tested = legs.select(evidence.legs, next(entry for entry, each in HOPS.items() if each == hop))
@@ -67,6 +67,8 @@ def _summarize_tests(evidence: ExposedEvidence, hop: Hop, tested: legs.Legs) -> 
         detail = f"{targets} ready pod{'' if targets == 1 else 's'}; {detail}"
     if legs.is_faulty(tested):
         return HopResult(hop, "unknown", None, "its test connections also pass the faulty hop")
+    if is_lossy(bad, sent):
+        detail += "; the faults came in only one of two rounds"
     passes = sent >= legs.ENOUGH * targets and not is_lossy(bad, sent)
     return HopResult(hop, "passes" if passes else "unknown", took_s or None, detail)
 

@@ -19,8 +19,8 @@ from meshkit.services.expose.pod.view import VALID_PORTS, Address, View
 MAX_COUNT = 100
 MAX_CONNECTIONS = 2000
 MAX_PODS = 10
-FULLY_TESTED_PODS = 4
-"""More pods of an application share the connections of this many."""
+POD_SHARE = 0.4
+"""An application's pods get fewer connections than proxies, because some servers start a process for each."""
 
 HTTP2_PREFACE = Exchange(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0", answer=b"\0")
 """Envoy answers with its settings, and counts no request (RFC 9113, section 3.4)."""
@@ -76,7 +76,7 @@ def _create_pod_targets(view: View, key: str, count: int) -> dict[str, Target]:
     if not export or export["protocol"] == "tcp" or export["host"]:
         return {}
     pods = view.find_endpoints(export)[:MAX_PODS]
-    share = math.ceil(count * FULLY_TESTED_PODS / max(len(pods), FULLY_TESTED_PODS))
+    share = math.ceil(POD_SHARE * count)
     return {f"{host}:{port}": Target([(host, port)], Exchange(), share) for host, port in pods}
 
 

@@ -197,6 +197,8 @@ def _describe_traits(bad: Requests, good: Requests) -> str:
         return f"{'too few' if good else 'no'} good ones to compare them with"
     if any(_is_undecided(field, bad, good) for field in _list_fields(bad)):
         return "too few to tell what they share"
+    if any(each.method for each in bad) and not any(each.path for each in bad):
+        return "no single pod, node, caller, proxy or gateway stands out, and the proxies record no paths"
     return "no single pod, node, path, caller, proxy or gateway stands out"
 
 

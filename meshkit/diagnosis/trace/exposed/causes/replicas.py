@@ -206,7 +206,7 @@ def _is_same_failure(_: ExposedEvidence, _finding: Finding, other: Finding) -> b
 
 @CAUSES.add(
     "application_connections_failing",
-    "some connections to the exposed application fail or are slow",
+    "some connections to the exposed application fail",
     hop="service",
     symptom="requests take longer, because the proxies must connect again",
     evidence="test connections from the serving proxies to the application's pods have faults",

@@ -16,6 +16,7 @@ from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, REQU
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.requests import model, shared_traits
 from meshkit.services.expose.requests.model import RecordedRequest, Stage
+from meshkit.services.expose.requests.shares import add_weights
 
 MAX_SLOW = 0.03
 MIN_SLOW = 5
@@ -56,20 +57,23 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
         result = "got no response" if outcomes["unanswered"] == outcomes["failed"] else "failed"
         bad = [each for each in evidence.recent_requests if each.outcome in (model.FAILED, model.ABANDONED)]
         severity: Severity = "suspected" if evidence.are_callers_failing else "warning"
-        yield replace(_explain(evidence, f"{_count(evidence, outcomes['failed'])} {result}", bad), severity=severity)
+        yield replace(_explain(evidence, f"{_count(evidence, bad)} {result}", bad), severity=severity)
 
 
 def _find_delays(evidence: ExposedEvidence) -> Problems:
     bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW and each.duration_s > SLOW_STEP_S]
-    slow = min(evidence.outcomes["slow"], round(sum(each.weight for each in bad)))
+    slow = min(evidence.outcomes["slow"], round(add_weights(bad)))
     if slow >= max(MIN_SLOW, MAX_SLOW * evidence.outcomes["requests"]) and not any(_find_failures(evidence)):
-        yield replace(_explain(evidence, f"{_count(evidence, slow)} were slow", bad), severity="warning")
+        yield replace(_explain(evidence, f"{_count(evidence, bad)} were slow", bad), severity="warning")
 
 
-def _count(evidence: ExposedEvidence, number: int) -> str:
+def _count(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> str:
+    """Return the record's numbers, like the rest of the text. Released proxies report only their outcomes."""
+    number = round(add_weights(bad)) if bad else evidence.outcomes["failed"]
+    total = round(add_weights(evidence.recent_requests)) if bad else evidence.outcomes["requests"]
     path = evidence.path
     unit = "connections" if path.port.protocol == "tcp" else "requests"
-    return f"{number} of the last {evidence.outcomes['requests']} {unit} from {path.origin} to {path.address}"
+    return f"{number} of the last {total} {unit} from {path.origin} to {path.address}"
 
 
 def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest]) -> Problem:

@@ -235,7 +235,7 @@ def _trace_probes(context: Context, path: ExposedPath, *, is_passed: bool) -> tu
 
 def _store_mesh_trace(evidence: ExposedEvidence, traced: tuple[Evidence, Diagnosis]) -> ExposedEvidence:
     probed, diagnosis = traced
-    if not any(each in probed.measurements for each in BOTH_DIRECTIONS):
+    if not evidence.legs and not any(each in probed.measurements for each in BOTH_DIRECTIONS):
         here = evidence.path.caller.datacenter
         error = probed.find_error(API_SERVER, here) or probed.find_error(FORWARD, here)
         evidence = add_error(evidence, NETWORK, error or MeshkitError("the mesh probes opened no test connections"))

@@ -78,7 +78,7 @@ class _Tests:
         found = [pair for (role, pod), page in pages.items() for pair in self._parse(role, pod, page)]
         measured = (leg.rtt_s for leg, _ in found if leg.entry == Entry.LINK and leg.rtt_s)
         rtt_s = min(measured, default=self.evidence.rtt_s)
-        return [_add_slow(leg, series, rtt_s) for leg, series in found]
+        return [_weigh_delays(leg, series, rtt_s) for leg, series in found]
 
     def _get_side(self, role: str) -> Proxies:
         return self.evidence.source if role == CALLING else self.evidence.destination
@@ -116,7 +116,9 @@ class _Tests:
                 yield Leg.parse(entry, series, origin=origin, target=target), series
 
 
-def _add_slow(leg: Leg, series: Series, rtt_s: float) -> Leg:
+def _weigh_delays(leg: Leg, series: Series, rtt_s: float) -> Leg:
+    if leg.entry == Entry.APPLICATION:  # the tests themselves can fill a short listen queue
+        return replace(leg, faults={fault: number for fault, number in leg.faults.items() if fault not in legs.DELAYS})
     network_s = ROUND_TRIPS.get(leg.entry, 0) * rtt_s
     slow = legs.count_slow([took_s - network_s for took_s in series["times_s"]])
     return replace(leg, faults={**leg.faults, legs.SLOW: slow}) if slow else leg
