@@ -1,11 +1,17 @@
 """Test that the callers' requests decide the verdict of ``status`` and ``trace``, although the test request works."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
 from cli import test_trace_exposures
 from cli.test_verdict import KEY
+from fakes import evidence
+from meshkit.api.traces import federated
+from meshkit.base.errors import ForbiddenError
+from meshkit.diagnosis.trace.common.evidence import DataSource
+from meshkit.diagnosis.trace.mesh.diagnosis import diagnose as diagnose_sidecars
 from meshkit.services.expose.requests import reader
 from meshkit.services.expose.requests.model import Record, RecordedRequest
 
@@ -25,7 +31,7 @@ def diagnose(shop, monkeypatch):
         monkeypatch.setattr(reader, "read", lambda *_, **__: record)
         failed = 0 if bad.outcome == "slow" else number
         outcomes = {"requests": TOTAL, "failed": failed, "unanswered": 0, "slow": number - failed, "period_s": 22}
-        shop.proxies.status["outcomes"] = {KEY: outcomes | {"by_callers": failed if bad.stage == "caller" else 0}}
+        shop.status["outcomes"] = {KEY: outcomes | {"by_callers": failed if bad.stage == "caller" else 0}}
         traced = json.loads(shop.run("trace aks/web eks/shop/api -o json", code=exit_code).out)
         problems = json.loads(shop.run("status -o json", code=exit_code).out)["problems"]
         assert not traced["cause"] or traced["cause"]["code"] in [each["code"] for each in problems]
@@ -66,3 +72,17 @@ def test_application_passes_only_after_enough_real_requests(shop, diagnose):
 
     assert [each["verdict"] for each in (idle, busy)] == ["healthy", "healthy"]
     assert [each["hops"][-1]["verdict"] for each in (idle, busy)] == ["unknown", "passes"]
+
+
+def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypatch):
+    denied = {DataSource("probes", "aks"): ForbiddenError('cannot get resource "pods/exec"')}
+    lost = evidence.with_destination(evidence.closed(evidence.healthy()), sidecar=None, gateway=None)
+    lost = replace(lost, measurements={}, unavailable=denied)
+    blaming = replace(diagnose_sidecars(lost), verdict="broken", first_broken="destination sidecar")
+    monkeypatch.setattr(federated.gather, "Trace", lambda *_, **__: lambda: lost)
+    monkeypatch.setattr(federated.mesh_follow_ups, "conclude", lambda *_: blaming)
+
+    error = shop.run("trace aks/mesh-probe-aks eks/mesh-probe-eks", code=1).err
+
+    assert "testing the network needs pods/exec" in error
+    assert error.endswith("meshkit trace aks/web eks/shop/api\n")

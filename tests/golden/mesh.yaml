@@ -23,6 +23,9 @@ namespace: consul
 # serviceExports: true
 # exportNamespaces: [shop, team-*]
 
+# Install the read-only roles for on-call engineers and teams, and the observer through which they read the mesh.
+# observer: true
+
 # Send requests for a service to other datacenters while its nearest instances are unavailable.
 # failover: {backend: nearest}
 

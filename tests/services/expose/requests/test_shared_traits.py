@@ -143,3 +143,9 @@ def test_slow_requests_do_not_hide_what_failures_share():
     line = describe(good + slow + create(9, "abandoned", pod="z"))
     assert "all 9 went to pod z" in line
     assert "all 40 had the path /report" in line
+
+
+def test_summary_rules_out_no_path_while_paths_are_off():
+    text = describe(create(50, "failed", path="") + create(100, path=""))
+
+    assert text.endswith("caller, proxy or gateway stands out, and the proxies record no paths")
