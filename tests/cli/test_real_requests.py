@@ -45,7 +45,7 @@ def diagnose(shop, monkeypatch):
     [
         ({"path": "/orders", "status": 500}, "requests_failing", "service", "GET /orders, status 500"),
         ({"pod": "web-7", "node": "n2"}, "requests_failing", "service", "all 15 went to pod web-7 on node n2"),
-        ({"caller": "cart-2"}, "caller_requests_failing", "lookup", "all 15 came from pod cart-2"),
+        ({"caller": "cart-2", "stage": ""}, "caller_requests_failing", "lookup", "all 15 came from pod cart-2"),
         ({"caller": "cart-2", "stage": "between"}, "requests_failing", "network", "between the proxies"),
     ],
 )

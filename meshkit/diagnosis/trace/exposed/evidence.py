@@ -205,11 +205,16 @@ class ExposedEvidence:
         )
 
     @property
+    def request_count(self) -> float:
+        """The number of recent requests. Only the record has those of the proxies without bad ones."""
+        return max(self.outcomes["requests"], sum(each.weight for each in self.recent_requests))
+
+    @property
     def are_callers_failing(self) -> bool:
         """Whether so many real requests fail that the path is broken. Healthy callers also cancel some requests."""
         outcomes = self.outcomes
-        usual = outcomes["by_callers"] if outcomes["by_callers"] < FAILING_SHARE * outcomes["requests"] else 0
-        return is_breaking(outcomes["failed"] - usual, outcomes["requests"])
+        usual = outcomes["by_callers"] if outcomes["by_callers"] < FAILING_SHARE * self.request_count else 0
+        return is_breaking(outcomes["failed"] - usual, self.request_count)
 
     @cached_property
     def recent_requests(self) -> list[RecordedRequest]:

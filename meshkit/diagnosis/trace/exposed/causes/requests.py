@@ -53,7 +53,7 @@ CAUSES = Causes[ExposedEvidence]("service")
 
 def _find_failures(evidence: ExposedEvidence) -> Problems:
     outcomes = evidence.outcomes
-    if is_lossy(outcomes["failed"], outcomes["requests"]):
+    if is_lossy(outcomes["failed"], evidence.request_count):
         result = "got no response" if outcomes["unanswered"] == outcomes["failed"] else "failed"
         bad = [each for each in evidence.recent_requests if each.outcome in (model.FAILED, model.ABANDONED)]
         severity: Severity = "suspected" if evidence.are_callers_failing else "warning"
@@ -63,7 +63,7 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
 def _find_delays(evidence: ExposedEvidence) -> Problems:
     bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW and each.duration_s > SLOW_STEP_S]
     slow = min(evidence.outcomes["slow"], round(add_weights(bad)))
-    if slow >= max(MIN_SLOW, MAX_SLOW * evidence.outcomes["requests"]) and not any(_find_failures(evidence)):
+    if slow >= max(MIN_SLOW, MAX_SLOW * add_weights(evidence.recent_requests)) and not any(_find_failures(evidence)):
         yield replace(_explain(evidence, f"{_count(evidence, bad)} were slow", bad), severity="warning")
 
 
@@ -86,8 +86,7 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
         text += f" ({common})"
     if traits:
         text += f"; {traits[0].text}"
-        if stage not in (model.CALLER, model.BETWEEN):  # a kept connection ties a caller and its proxy to one gateway
-            stage = TRAIT_STAGES.get(traits[0].field, stage)
+        stage = stage or TRAIT_STAGES.get(traits[0].field, "")
     hop = "destination sidecar" if stage == model.BETWEEN and not evidence.path.crosses else HOPS.get(stage)
     if traits and traits[0].value in map(get_name, evidence.application.pods):
         fix = f"repair or delete the pod. First read its log: {APPLICATION_LOGS}"
@@ -117,7 +116,7 @@ def _is_in_application(evidence: ExposedEvidence) -> bool:
     "requests fail or are slow because of their caller",
     hop="lookup",
     symptom="some calling pods get errors or wait, while the path works",
-    evidence="the bad requests come from one pod or node, or they arrive incomplete, late or malformed",
+    evidence="the bad requests arrive incomplete, late or malformed, or their caller leaves too early",
     fix=f"check the caller's requests, its timeouts and its node's network. First {LIST_REQUESTS}",
     severity="suspected",
     rank=Rank.VAGUE,
