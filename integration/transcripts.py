@@ -31,6 +31,7 @@ VARYING = (
     (r"\bv?\d+(\.\d+){2}\b", "VERSION"),
     (r"\b\d{4}-\d\d-\d\d\b", "DATE"),
     (rf"-{_SUFFIX}{{6,10}}-{_SUFFIX}{{5}}\b", "-SUFFIX"),
+    (r"\d+ of \d+ test connections|\d+ real calls?", "COUNT"),  # the hop's sign shows whether they suffice
     (r"\b(\d\d+) of \1\b", "ALL"),  # the number of a trace's attempts depends on their speed
     (r"\b0 of \d\d+\b", "NONE"),
 )

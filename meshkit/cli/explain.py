@@ -13,6 +13,7 @@ from meshkit.base.errors import PAGES, UsageError
 from meshkit.cli import completion, console
 from meshkit.cli.command import App
 
+MIN_PART = 3
 MAX_SUGGESTIONS = 3
 app = App()
 
@@ -49,7 +50,7 @@ def _find_code(text: str, known: Collection[str]) -> str:
     wanted = _simplify(text)
     if wanted in codes:
         return codes[wanted]
-    containing = sorted((each for each in codes if wanted and wanted in each), key=len)
+    containing = sorted((each for each in codes if len(wanted) >= MIN_PART and wanted in each), key=len)
     near = containing[:MAX_SUGGESTIONS] or difflib.get_close_matches(wanted, codes, 1)
     hint = f"use {' or '.join(codes[each] for each in near)}" if near else "list all codes: meshkit explain"
     raise UsageError(f"unknown code {text}", hint=hint)

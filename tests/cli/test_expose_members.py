@@ -136,7 +136,7 @@ def test_list_reports_that_it_cannot_read_pods_of_members(db):
     db.eks.faults.forbid("list", "statefulsets")
     listed = db.run("expose list")
     assert "cannot list resource statefulsets" in listed.out
-    assert "eks (unknown)" in listed.out
+    assert "eks (partly readable)" in listed.out
 
 
 def test_trace_takes_name_of_member(db):

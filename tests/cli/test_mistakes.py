@@ -211,7 +211,7 @@ def test_search_names_clusters_that_deny_access(meshkit, world):
 
     assert result.code == 2
     assert "\n  eks: " in result.err
-    assert read_hint(result).endswith(": kubectl --context eks -n consul get configmaps")
+    assert "ask a cluster administrator for this permission" in read_hint(result)
 
 
 def test_unreachable_cluster_hides_no_federation_and_blocks_no_new_one(meshkit, world, kubeconfig):

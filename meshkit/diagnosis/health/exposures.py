@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.exposed.summary import ISOLATED, NOT_ISOLATED
 from meshkit.diagnosis.trace.issues import Issue
 from meshkit.mesh.checks import origins
 from meshkit.mesh.checks.check import Check
-from meshkit.services.exports.pod.documents import IMPORT_FAILED, NO_ROOM, State
+from meshkit.services.exports.pod.documents import State
 
 CATEGORY = "exposures"
 DEEP = "list the causes and their fixes: meshkit check --deep"
@@ -32,9 +32,6 @@ CAUSED_BY: dict[str, tuple[str, ...]] = {
     "proxies_not_ready": origins.NODE,
 }
 """The checks whose failure explains a cause of an exposure."""
-
-OUTAGES = frozenset({"AnswerLost", "ClusterSilent", "NoMembers", IMPORT_FAILED, NO_ROOM})
-"""Why valid exports fail. An invalid export is only a warning, so that one team's mistake fails nobody's pipeline."""
 
 
 def _find_problems(codes: Collection[str], observation: Observation) -> Problems:
@@ -83,7 +80,7 @@ def _find_export_problems(observation: Observation) -> Problems:
             text = f"could not check the exports of {dc.name}: {error.text}"
             yield Problem(text, dc.name, fix=error.hint, is_unreadable=True)
         for each in reading.states.get(dc.name, State()).problems:
-            severity: Severity = "error" if each.is_error and each.reason in OUTAGES else "warning"
+            severity: Severity = "error" if each.is_error else "warning"
             text = f"{each.text} ({dc.name}/{each.export})"
             yield Problem(
                 text,

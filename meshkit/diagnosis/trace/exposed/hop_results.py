@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, is_ready
 from meshkit.base.model.problems import Hop
-from meshkit.base.model.thresholds import is_lossy
 from meshkit.base.protocols.catalog import TITLES
 from meshkit.diagnosis.trace.engine.cause import Finding
 from meshkit.diagnosis.trace.engine.hops import GATEWAY_HOPS, PATH, order
@@ -54,6 +53,9 @@ def _measure(evidence: ExposedEvidence, hop: Hop) -> HopResult:
 
 
 def _summarize_tests(evidence: ExposedEvidence, hop: Hop, tested: legs.Legs) -> HopResult:
+    if legs.is_faulty(tested):
+        return HopResult(hop, "unknown", None, "its test connections also pass the faulty hop")
+    tested = legs.drop_disturbed_round(tested)
     sent = legs.count_sent(tested)
     bad = legs.count_faults(tested).total()
     targets = len({each.target for each in tested})
@@ -65,11 +67,9 @@ def _summarize_tests(evidence: ExposedEvidence, hop: Hop, tested: legs.Legs) -> 
         detail = f"{_describe_proxies(evidence, hop)}; {detail}"
     elif HOPS[tested[0].entry] == hop:
         detail = f"{targets} ready pod{'' if targets == 1 else 's'}; {detail}"
-    if legs.is_faulty(tested):
-        return HopResult(hop, "unknown", None, "its test connections also pass the faulty hop")
-    if is_lossy(bad, sent):
+    if legs.has_many_faults(tested):
         detail += "; the faults came in only one of two rounds"
-    passes = sent >= legs.ENOUGH * targets and not is_lossy(bad, sent)
+    passes = sent >= legs.ENOUGH * targets and not legs.has_many_faults(tested)
     return HopResult(hop, "passes" if passes else "unknown", took_s or None, detail)
 
 
@@ -111,7 +111,7 @@ def _measure_application(evidence: ExposedEvidence) -> HopResult:
         )
     verdict = _weigh_requests(evidence)
     number = round(sum(each.weight for each in evidence.recorded or ()))
-    calls = f"{number} real calls in the last minute"
+    calls = f"{number} real call{'' if number == 1 else 's'} in the last minute"
     if evidence.recorded is None:
         calls = "the real calls could not be read"
     elif verdict != "passes":

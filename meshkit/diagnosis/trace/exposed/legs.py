@@ -13,7 +13,7 @@ from enum import Enum, auto
 from itertools import groupby
 from statistics import median_low
 
-from meshkit.base.model.thresholds import SLOW_STEP_S, is_lossy
+from meshkit.base.model.thresholds import SLOW_STEP_S, is_breaking, is_lossy
 from meshkit.services.expose.pod.hop_results import REFUSED, RESENT, UNANSWERED, Series
 
 SLOW = "were slow"
@@ -130,10 +130,20 @@ def is_dead(legs: Legs) -> bool:
 def is_faulty(legs: Legs) -> bool:
     """Return whether a target has faults in both rounds. A pod that ends, or one pause of a node, affects only one."""
     groups = [legs, *_group(legs, lambda each: each.target).values()]
-    return any(
-        len({each.round for each in group if each.bad}) > 1 and is_lossy(count_faults(group).total(), count_sent(group))
-        for group in groups
-    )
+    return any(len({each.round for each in group if each.bad}) > 1 and has_many_faults(group) for group in groups)
+
+
+def has_many_faults(legs: Legs) -> bool:
+    """Return whether legs have more faults than healthy ones. Busy nodes cause a few delays, but no failures."""
+    sent = count_sent(legs)
+    return is_lossy(sum(each.failed for each in legs), sent) or is_breaking(count_faults(legs).total(), sent)
+
+
+def drop_disturbed_round(legs: Legs) -> Legs:
+    """Return only the better round if no connection has failed."""
+    if any(each.failed for each in legs):
+        return legs
+    return min(_group(legs, lambda each: str(each.round)).values(), key=lambda each: count_faults(each).total())
 
 
 def is_return_faulty(legs: Legs) -> bool:

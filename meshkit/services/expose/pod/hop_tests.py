@@ -19,8 +19,8 @@ from meshkit.services.expose.pod.view import VALID_PORTS, Address, View
 MAX_COUNT = 100
 MAX_CONNECTIONS = 2000
 MAX_PODS = 10
-POD_SHARE = 0.4
-"""An application's pods get fewer connections than proxies, because some servers start a process for each."""
+POD_SHARE = 0.1
+"""An application's pods get few connections. In the lab, 100 filled the listen queue of BusyBox's httpd."""
 
 HTTP2_PREFACE = Exchange(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0", answer=b"\0")
 """Envoy answers with its settings, and counts no request (RFC 9113, section 3.4)."""

@@ -66,7 +66,7 @@ class Snapshot:
     failed_connections: Mapping[str, int] = field(default_factory=dict)
     """The number of Envoy's failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
-    entrance_tests: Sequence[dict[str, Series]] = ()
+    entrance_tests: Sequence[Mapping[str, Series]] = ()
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
     envoy_fault: str = ""
@@ -118,7 +118,7 @@ class Observations(TypedDict, total=False):
     abandoned: Mapping[tuple[str, str], int]
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]
-    entrance_tests: Sequence[dict[str, Series]]
+    entrance_tests: Sequence[Mapping[str, Series]]
     connected_at: Mapping[str, float]
     envoy_fault: str
     withdrawn: str

@@ -29,7 +29,7 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
         "limits": dict(view.limits),
         "reached_limits": refusals.list_recent(snapshot.limits_reached_at),
         "name_failures": dict(snapshot.name_failures),
-        "entrance_tests": list(snapshot.entrance_tests),
+        "entrance_tests": [dict(each) for each in snapshot.entrance_tests],
         "outcomes": dict(snapshot.outcomes),
         "avoided_pods": {
             key: [AvoidedPod(address=host, outcomes=each.outcomes) for (host, _), each in sorted(pods.items())]

@@ -4,9 +4,10 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from types import NoneType, UnionType
-from typing import Any, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin, get_type_hints
 
 from meshkit.services.expose.pod.agent import Agent
+from meshkit.services.expose.pod.hop_results import Series
 from meshkit.services.expose.pod.peers import PeerReport
 from meshkit.services.expose.pod.state import Applied, Observations, SharedState, Snapshot, ViewChanges
 from meshkit.services.expose.pod.status import Outcomes
@@ -14,13 +15,16 @@ from meshkit.services.expose.pod.view import View
 
 READ_ONLY = (Mapping, Sequence, tuple, frozenset, UnionType)
 VALUES = (str, int, float, bool, NoneType, ...)
-JSON = (Any, Outcomes)
+JSON = (Any, Outcomes, Series)
 WITH_PEER = Applied(View(config={"peers": {"peer": {}}}))
 
 
 def find_mutable_types(kind):
-    if dataclasses.is_dataclass(kind) and kind.__dataclass_params__.frozen:
+    is_named_tuple = hasattr(kind, "_fields")
+    if is_named_tuple or (dataclasses.is_dataclass(kind) and kind.__dataclass_params__.frozen):
         parts = get_type_hints(kind).values()
+    elif get_origin(kind) is Literal:
+        return []
     elif get_origin(kind) in READ_ONLY:
         parts = get_args(kind)
     else:
@@ -34,7 +38,7 @@ def test_snapshot_has_only_read_only_types():
 
 
 def test_agent_has_no_other_state():
-    assert vars(Agent()).keys() == {"state", "tasks"}
+    assert vars(Agent()).keys() == {"state", "recorder", "tasks"}  # the recorder has its own lock
 
 
 def test_changes_name_existing_fields():
