@@ -27,12 +27,13 @@ TOKEN = "canary-of-a-token"
 CONTENT = "canary-in-a-secret"
 REF = Ref("Secret", "one", "consul")
 SECRET = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "one"}, "stringData": {"key": CONTENT}}
-ANSWER = SECRET | {"items": [], "status": {"allowed": True}}
+ANSWER = SECRET | {"items": [], "status": {"allowed": True, "token": ""}}
 CALLS = {
     "version": (),
     "api_groups": (),
     "clock": (),
     "can": (Permission("get", "secrets"),),
+    "request_token": ("account", "consul", "audience"),
     "get": (REF,),
     "list": ("Secret",),
     "list_metadata": ("Secret",),
