@@ -97,10 +97,10 @@ def test_hint_undrains_export(on, run):
     run(fix.partition(": meshkit ")[2])
 
 
-@pytest.mark.parametrize(("service", "exit_code"), [({"type": "ExternalName"}, 0), ({"clusterIP": "None"}, 1)])
-def test_unusable_export_has_the_fix_of_status(on, run, trace_url, service, exit_code):
+@pytest.mark.parametrize("service", [{"type": "ExternalName"}, {"clusterIP": "None"}])
+def test_unusable_export_has_the_fix_of_status(on, run, trace_url, service):
     on.export("eks", "vm", **service)
-    listed = json.loads(run("status -o json", exit_code).out)["problems"]
+    listed = json.loads(run("status -o json", 1).out)["problems"]
     cause = trace_url(f"vm.{ZONE}")
     assert (cause["code"], cause["fix"]) in [(each["code"], each["fix"]) for each in listed]
 

@@ -124,7 +124,7 @@ def _describe(records: Records, is_on_path: IsOnPath, *, has_mesh: bool) -> dict
 
 
 def _list_newest(starts: Mapping[str, float]) -> tuple[str, ...]:
-    lines = sorted(starts, key=starts.__getitem__, reverse=True)[:MAX_OUTAGES]
+    lines = sorted(starts, key=lambda each: starts[each], reverse=True)[:MAX_OUTAGES]
     if len(starts) > MAX_OUTAGES:
         lines.append(f"{len(starts) - MAX_OUTAGES} more in the last day, which meshkit probe results lists")
     return tuple(lines)

@@ -45,7 +45,9 @@ class ObservedKube(KubeWrapper):
         self, pod: str, namespace: str, port: int, payload: bytes, timeout_s: float, *, until_closed: bool = False
     ) -> Reply:
         """Send bytes. Only a plain GET request can go through the observer."""
-        direct = partial(super().loopback_send, pod, namespace, port, payload, timeout_s, until_closed=until_closed)
+        direct = partial(
+            super().loopback_send, pod, namespace, port, payload, timeout_s=timeout_s, until_closed=until_closed
+        )
         if found := PLAIN_GET.fullmatch(payload):
             return self._read(direct, self._send, Request(pod, namespace, port, [found[1].decode()], timeout_s))
         return direct()

@@ -92,7 +92,7 @@ class ProxyReader:
         self._due = {name: self._due.get(name, -math.inf) for name in namespaces}
         self._troubled.intersection_update(self._due)
         self._unread = {name: each for name, each in self._unread.items() if name in self._due}
-        name = min(self._due, key=self._due.__getitem__, default="")
+        name = min(self._due, key=lambda each: self._due[each], default="")
         if not name or self._due[name] > self._now():
             return None
         quiet_s = max(QUIET_S, len(self._due) / MAX_RATE)

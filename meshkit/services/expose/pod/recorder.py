@@ -151,7 +151,9 @@ class Recorder:
         is_notable = entry.outcome != "ok" or (is_notable and entry.side == "serving")
         self._store.add(entry, rank, time.monotonic(), is_notable=is_notable)
         if entry.kind != "unused":
-            result = Result(entry.side, entry.datacenter, entry.outcome, entry.stage, entry.status, entry.reason)
+            result = Result(
+                entry.side, entry.datacenter, entry.outcome, entry.stage, status=entry.status, reason=entry.reason
+            )
             self._results[entry.key][result] += round(entry.weight)
 
     def _get_rtt_s(self, entry: Entry) -> float:

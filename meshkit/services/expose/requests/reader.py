@@ -68,7 +68,7 @@ def _read_side(context: Context, keys: Mapping[Place, set[str]], side: Side, sin
     pods, unlisted = call_all({place: partial(_list_pods, context, place) for place in keys}, proxy_status.TIMEOUT_S)
     query = {"side": side, "since_s": f"{since_s:.1f}"}
     calls = {
-        (place, pod): partial(_read_pod, context, place, pod, keys[place], query)
+        (place, pod): partial(_read_pod, context, place, pod, keys=keys[place], query=query)
         for place, names in pods.items()
         for pod in names
     }
