@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
-from itertools import groupby
+from itertools import pairwise
 from statistics import median_low
 
 from meshkit.base.model.thresholds import SLOW_STEP_S, is_breaking, is_lossy
@@ -21,9 +21,6 @@ DELAYS = frozenset({SLOW, RESENT})
 
 ENOUGH = 100
 """The connections for each replica. They miss a fault that hits 5% of them in 1 of 170 traces."""
-
-PAUSE_LENGTH = 4
-"""A pause of a busy node delays at least this many connections in a row."""
 
 CONTRAST = 5
 MIN_EXCESS = 6
@@ -116,10 +113,12 @@ def count_faults(legs: Legs) -> Counter[str]:
 
 
 def count_slow(delays_s: Sequence[float]) -> int:
-    """Return how many of a series' connections were slow. A pause hits all pods of a node, so it shows no place."""
-    runs = (list(run) for _, run in groupby(delays_s, key=lambda each: each > SLOW_STEP_S / 2))
-    kept = (run for run in runs if not PAUSE_LENGTH <= len(run) < len(delays_s))
-    return sum(each > SLOW_STEP_S for run in kept for each in run)
+    """Return how many connections were clearly slower than the rest, or than 0.
+
+    The pauses of a busy node cause delays of every length, at all hops. They leave no gap, and show no place.
+    """
+    steps = enumerate(pairwise(sorted((0, *delays_s))))
+    return next((len(delays_s) - number for number, (less, more) in steps if more - less > SLOW_STEP_S), 0)
 
 
 def is_dead(legs: Legs) -> bool:

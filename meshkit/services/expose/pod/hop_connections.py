@@ -16,7 +16,7 @@ from meshkit.services.expose.pod import silent_pods
 from meshkit.services.expose.pod.hop_results import DAMAGED, REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
 from meshkit.services.expose.pod.view import Address
 
-SPREAD_S = 1.5
+SPREAD_S = 2.0
 MAX_RATE = 250
 """The connections start within this time, but no faster than this many per second."""
 
@@ -71,7 +71,6 @@ class _Loop:
     def __init__(self, selector: selectors.BaseSelector) -> None:
         self._selector = selector
         self._now = 0.0
-        self._answers: list[tuple[_Attempt, float]] = []
 
     def run(self, waiting: deque[Target], spread_s: float) -> None:
         pause_s = max(spread_s / max(len(waiting), 1), 1 / MAX_RATE)
@@ -86,8 +85,6 @@ class _Loop:
                 step(key.data)
             self._end_late_attempts()
             self._now += min(time.monotonic() - began, MAX_STEP_S)
-        for attempt, at in sorted(self._answers, key=lambda each: each[0].began):
-            attempt.target.series["times_s"].append(round(at - attempt.began, 3))
 
     def _start(self, target: Target) -> None:
         connection = socket.socket()
@@ -146,4 +143,4 @@ class _Loop:
         if fault:
             series["faults"][fault] = series["faults"].get(fault, 0) + 1
         else:
-            self._answers.append((attempt, self._now))
+            series["times_s"].append(round(self._now - attempt.began, 3))

@@ -22,7 +22,7 @@ class Series(TypedDict):
 
     faults: dict[str, int]
     times_s: list[float]
-    """How long each connection without a fault waited for its answer, in the order of their starts."""
+    """How long each connection without a fault waited for its answer."""
     rtt_s: float
     """The shortest round trip that the kernel has measured, or 0."""
 

@@ -101,7 +101,7 @@ def test_link_loses_packets_only_if_resent_ones_arrive(how, code):
 
 
 @pytest.mark.parametrize(
-    ("delays_s", "slow"), [([0, 1, 0, 0, 1, 1, 0], 3), ([1] * 7, 7), ([0, 0.9, 0.7, 0.6, 0.4, 0.2, 0], 0)]
+    ("delays_s", "slow"), [([0, 1, 0, 0, 1, 1, 0], 3), ([1] * 7, 7), ([0, 0.9, 0, 0.7, 0.6, 0, 0.4, 0.2], 0)]
 )
 def test_one_pause_makes_no_connection_slow(delays_s, slow):
     assert legs.count_slow(delays_s) == slow

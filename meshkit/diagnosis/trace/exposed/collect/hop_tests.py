@@ -120,5 +120,5 @@ def _weigh_delays(leg: Leg, series: Series, rtt_s: float) -> Leg:
     if leg.entry == Entry.APPLICATION:  # the tests themselves can fill a short listen queue
         return replace(leg, faults={fault: number for fault, number in leg.faults.items() if fault not in legs.DELAYS})
     network_s = ROUND_TRIPS.get(leg.entry, 0) * rtt_s
-    slow = legs.count_slow([took_s - network_s for took_s in series["times_s"]])
+    slow = legs.count_slow([max(took_s - network_s, 0) for took_s in series["times_s"]])
     return replace(leg, faults={**leg.faults, legs.SLOW: slow}) if slow else leg
