@@ -90,7 +90,7 @@ def test_status_works_without_state_directory(other_machine: Mesh) -> None:
 
 def test_checks_pass_as_json_and_junit(federated: Mesh) -> None:
     results = federated.wait_for_checks()
-    assert all(set(r) == {"code", "category", "check", "verdict", "detail", "hint"} for r in results)
+    assert all(set(r) == {"code", "category", "check", "verdict", "detail", "hint", "caused_by"} for r in results)
     suites = ET.fromstring(federated.meshkit("check", "--output", "junit").stdout)  # noqa: S314 - our own output
     assert len(suites.findall("testsuite/testcase")) == len(results) > 10
     assert {suite.get("failures") for suite in suites} == {"0"}

@@ -20,9 +20,10 @@ RAISE_LIMIT = "raise the container's memory limit. Show the proxies' settings: m
 CAUSES = Causes[ExposedEvidence]("service")
 
 
-def _is_between_proxies(_: ExposedEvidence, delay: Finding, other: Finding) -> bool:
-    """Return whether a gateway or the network explains a delay that would otherwise be blamed on the proxies."""
-    return delay.hop == "destination sidecar" and other.hop in GATEWAY_HOPS and other.code != OOM_KILL
+def _is_elsewhere(_: ExposedEvidence, delay: Finding, other: Finding) -> bool:
+    """Return whether another hop explains a delay that would otherwise be blamed on the proxies."""
+    is_slow_hop = other.code == "requests_slow" or (other.hop in GATEWAY_HOPS and other.code != OOM_KILL)
+    return delay.hop == "destination sidecar" and is_slow_hop
 
 
 @CAUSES.add(
@@ -32,7 +33,7 @@ def _is_between_proxies(_: ExposedEvidence, delay: Finding, other: Finding) -> b
     evidence="two requests in a row are slow; the trace times the lookup, the connection and the application",
     fix=f"find the slow step within the application. Start with its log: {APPLICATION_LOGS}",
     severity="warning",
-    explained_by=_is_between_proxies,
+    explained_by=_is_elsewhere,
 )
 def _detect_slow_phase(evidence: ExposedEvidence) -> Problems:
     answer = evidence.repeated or evidence.answer
