@@ -45,7 +45,7 @@ def diagnose(shop, monkeypatch):
     [
         ({"path": "/orders", "status": 500}, "requests_failing", "service", "GET /orders, status 500"),
         ({"pod": "web-7", "node": "n2"}, "requests_failing", "service", "all 15 went to pod web-7 on node n2"),
-        ({"caller": "cart-2", "stage": ""}, "caller_requests_failing", "lookup", "all 15 came from pod cart-2"),
+        ({"caller": "cart-2", "stage": "caller"}, "caller_requests_failing", "lookup", "all 15 came from pod cart-2"),
         ({"caller": "cart-2", "stage": "between"}, "requests_failing", "network", "between the proxies"),
     ],
 )
@@ -56,14 +56,10 @@ def test_small_share_of_failures_breaks_path_at_their_place(diagnose, fields, co
     assert words in found["cause"]["evidence"]
 
 
-@pytest.mark.parametrize(
-    ("fields", "code"),
-    [({"stage": "caller"}, "caller_requests_failing"), ({"outcome": "slow", "duration_s": 2}, "requests_slow")],
-)
-def test_cancelled_and_slow_requests_are_warnings(diagnose, fields, code):
-    found = diagnose(15, exit_code=0, **fields)
+def test_slow_requests_are_a_warning(diagnose):
+    found = diagnose(15, exit_code=0, outcome="slow", duration_s=2)
 
-    assert (found["verdict"], found["cause"]["code"]) == ("degraded", code)
+    assert (found["verdict"], found["cause"]["code"]) == ("degraded", "requests_slow")
 
 
 def test_application_passes_only_after_enough_real_requests(shop, diagnose):

@@ -24,7 +24,6 @@ from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import NOT_ADMITTED, REFUSAL
 from meshkit.services.expose.pod.status import (
-    FAILING_SHARE,
     AvoidedPod,
     DestinationStatus,
     Outcomes,
@@ -211,10 +210,9 @@ class ExposedEvidence:
 
     @property
     def are_callers_failing(self) -> bool:
-        """Whether so many real requests fail that the path is broken. Healthy callers also cancel some requests."""
-        outcomes = self.outcomes
-        usual = outcomes["by_callers"] if outcomes["by_callers"] < FAILING_SHARE * self.request_count else 0
-        return is_breaking(outcomes["failed"] - usual, self.request_count)
+        """Whether so many real requests fail that the path is broken. Rejecting callers without a JWT is no fault."""
+        rejected = self.outcomes["by_callers"] if self.path.exposure.jwt else 0
+        return is_breaking(self.outcomes["failed"] - rejected, self.request_count)
 
     @cached_property
     def recent_requests(self) -> list[RecordedRequest]:
