@@ -6,6 +6,7 @@ import time
 import pytest
 from expose.apps import CALLING, SERVING
 from lab_clusters import CUTS_LINKS
+from partial.test_causes import FAULTS as PARTIAL_FAULTS
 from pasting.shell import paste
 from verdict.breaking.base import DOWN
 from verdict.breaking.caller_faults import CALLER_FAULTS
@@ -23,6 +24,7 @@ pytestmark = [pytest.mark.lab, CUTS_LINKS]
 MAX_DELAY_S = 60.0
 COMMANDS = ("status", "check", "list", "api")
 NOT_IN_LAB = {
+    "application_connections_failing": "by chance, the same fault can appear as application_refuses",
     "exposure_oom_kill": "the lab doesn't enforce memory limits",
     "proxies_certificate_expired": "Consul's shortest lifetime of a certificate is an hour",
     "proxies_cannot_renew": "integration/unattended/test_lost_primary.py stops the primary",
@@ -170,4 +172,5 @@ def test_each_cause_has_a_breakage():
     tested |= {"members_outdated", "caller_not_exposed", "traffic_elsewhere"}
     tested |= {"exposure_slow", "jwt_rejected", "path_continues"}  # in test_traces.py
     tested |= {"application_pod_avoided", "exposure_namespace_deleted"}  # in test_hidden_faults.py
+    tested |= PARTIAL_FAULTS.keys()
     assert {cause.code for cause in EXPOSURE_CAUSES} - tested == NOT_IN_LAB.keys()
