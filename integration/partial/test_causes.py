@@ -7,6 +7,7 @@ from partial.trial import run_case, settle
 pytestmark = pytest.mark.lab
 FAULTS = {
     "caller_requests_failing": Fault("source", "caller", "path", "hangs"),
+    "caller_connections_stalled": Fault("source", "caller", "direction", "hangs"),
     "proxies_connections_failing": Fault("destination", "proxy", "replica", "refuses"),
     "gateway_connections_failing": Fault("source", "gateway", "share", "resets"),
     "gateway_balancer_failing": Fault("destination", "balancer", "share", "resets"),

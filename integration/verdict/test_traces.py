@@ -175,7 +175,8 @@ def test_late_greeting_degrades_tcp_path(shop):
 
 def test_failing_pod_is_named_whichever_pod_answers(shop):
     found = trace_exposure(shop, "pair", "--path=/mixed")
-    assert "logs new " in require_cause(found, "application_errors", "1 of 2 pods: new", "has revision new")
+    fix = require_cause(found, "application_errors", "1 of 2 pods: new", "has revision new")
+    assert fix.endswith("/pair --requests")  # the pod's log is empty
 
 
 def start_ingress(shop):

@@ -27,7 +27,7 @@ def diagnose(shop, monkeypatch):
     def run(number, exit_code, **fields):
         bad = RecordedRequest(**GOOD | {"outcome": "failed", "stage": "application"} | fields)
         good = RecordedRequest(**GOOD, pod="web-1", caller="cart-1")
-        record = Record((*[bad] * number, *[good] * (TOTAL - number)))
+        record = Record((*(replace(bad, age_s=age) for age in range(number)), *[good] * (TOTAL - number)))
         monkeypatch.setattr(reader, "read", lambda *_, **__: record)
         failed = 0 if bad.outcome == "slow" else number
         outcomes = {"requests": TOTAL, "failed": failed, "unanswered": 0, "slow": number - failed, "period_s": 22}
@@ -82,3 +82,12 @@ def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypat
 
     assert "testing the network needs pods/exec" in error
     assert error.endswith("meshkit trace aks/web eks/shop/api\n")
+
+
+@pytest.mark.parametrize(
+    ("number", "exit_code", "verdict"), [(4, 0, "healthy"), (20, 0, "degraded"), (90, 1, "broken")]
+)
+def test_stalled_connections_count_by_their_share(shop, diagnose, number, exit_code, verdict):
+    shop.status["stalls"] = {KEY: {"10.0.0.7": number}}
+
+    assert diagnose(0, exit_code)["verdict"] == verdict

@@ -87,6 +87,7 @@ class FakeProxies:
             "detours": [],
             "name_failures": {},
             "entrance_tests": [],
+            "stalls": {},
             "outcomes": {},
             "avoided_pods": {},
             "withdrawn": "",

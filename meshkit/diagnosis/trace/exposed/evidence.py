@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -23,6 +24,7 @@ from meshkit.diagnosis.trace.exposed.legs import Fault, Legs, locate
 from meshkit.diagnosis.trace.exposed.path import ExposedPath
 from meshkit.services.expose import avoided_pods
 from meshkit.services.expose.pod.names import NOT_ADMITTED, REFUSAL
+from meshkit.services.expose.pod.outcomes import MIN_PERIOD_S
 from meshkit.services.expose.pod.status import (
     AvoidedPod,
     DestinationStatus,
@@ -200,8 +202,14 @@ class ExposedEvidence:
             unanswered=sum(each["unanswered"] for each in found),
             by_callers=sum(each.get("by_callers", 0) for each in found),
             slow=sum(each.get("slow", 0) for each in found),
-            period_s=max((each.get("period_s", 0) for each in found), default=0),
+            period_s=max((each.get("period_s", 0) for each in found), default=MIN_PERIOD_S),
         )
+
+    @property
+    def stalls(self) -> Counter[str]:
+        """The recent connections without data by caller's address, unless other datacenters get the requests."""
+        pages = () if self.is_elsewhere else self.source.pages.values()
+        return sum((Counter(page.get("stalls", {}).get(self.path.key, {})) for page in pages), Counter())
 
     @property
     def request_count(self) -> float:

@@ -25,6 +25,7 @@ from meshkit.services.expose.pod.issuer_keys import KeyReader
 from meshkit.services.expose.pod.names import CONFIG_KEY, PROXY, RULES
 from meshkit.services.expose.pod.peers import PeerReport
 from meshkit.services.expose.pod.recorder import Recorder
+from meshkit.services.expose.pod.stalls import StallWatcher
 from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.withdrawal import Withdrawer
 
@@ -89,6 +90,7 @@ class Agent:
             "objects": readers.ObjectChecker(),
             "names": self_tests.NameTester(state),
             "entrances": EntranceTester(state),
+            "stalls": StallWatcher(state),
             "applications": self_tests.ApplicationTester(state),
             "answers": PodComparer(state),
             "siblings": Withdrawer(state),

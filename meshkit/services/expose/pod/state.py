@@ -67,6 +67,7 @@ class Snapshot:
     """The number of Envoy's failed connections to the application, by export."""
     name_failures: Mapping[str, str] = field(default_factory=dict)
     entrance_tests: Sequence[Mapping[str, Series]] = ()
+    stalls: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
     envoy_fault: str = ""
@@ -119,6 +120,7 @@ class Observations(TypedDict, total=False):
     failed_connections: Mapping[str, int]
     name_failures: Mapping[str, str]
     entrance_tests: Sequence[Mapping[str, Series]]
+    stalls: Mapping[str, Mapping[str, int]]
     connected_at: Mapping[str, float]
     envoy_fault: str
     withdrawn: str

@@ -75,6 +75,8 @@ class ProxyStatus(TypedDict):
     """Why the names that callers use don't work, by called port."""
     entrance_tests: NotRequired[list[dict[str, Series]]]
     """The recent rounds of test connections to the proxies by ``HOST:PORT``, if any of them had a fault."""
+    stalls: NotRequired[dict[str, dict[str, int]]]
+    """The recent connections that have opened but carried no data, by called port and caller's address."""
     outcomes: NotRequired[dict[str, Outcomes]]
     """The called ports with recent failed or slow requests."""
     avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]

@@ -5,11 +5,13 @@ import threading
 
 import pytest
 
+from linux_only import needs_linux
 from meshkit.services.expose.pod import entrance_tests
 from meshkit.services.expose.pod.hop_results import DAMAGED, REFUSED
 from meshkit.services.expose.pod.names import PROXY, SERVICE_LABEL
 from meshkit.services.expose.pod.state import Applied, SharedState
 
+pytestmark = needs_linux("the kernel's data about sockets")
 COUNT = entrance_tests.USUAL_COUNT
 
 

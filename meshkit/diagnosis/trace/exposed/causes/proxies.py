@@ -27,6 +27,7 @@ OPTIONAL_TASKS = frozenset(
         "services",
         "names",
         "entrances",
+        "stalls",
         "applications",
         "counters",
         "cache",

@@ -12,16 +12,24 @@ from meshkit.base.model.thresholds import SLOW_STEP_S, is_lossy
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
 from meshkit.diagnosis.trace.exposed.causes import replicas
 from meshkit.diagnosis.trace.exposed.causes.proxies import APPLICATION_LOGS
-from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, REQUESTS_FAILING, is_fault
+from meshkit.diagnosis.trace.exposed.causes.symptoms import CALLER_FAILING, CALLER_STALLED, REQUESTS_FAILING, is_fault
 from meshkit.diagnosis.trace.exposed.evidence import ExposedEvidence
 from meshkit.services.expose.requests import model, shared_traits
 from meshkit.services.expose.requests.model import RecordedRequest, Stage
 from meshkit.services.expose.requests.shares import add_weights
 
 MAX_SLOW = 0.03
-MIN_SLOW = 5
-"""A healthy path has fewer slow requests than this share or this number."""
+"""A healthy path has fewer slow requests than this share."""
 
+MIN_SLOW_SECONDS = 5
+"""Slow requests must end in this many different seconds, because one pause of a node delays many at once."""
+
+MAX_STALLS = 0.05
+BREAKING_STALLS = 0.2
+MIN_STALLS = 10
+"""The limits for stalled connections, as shares of the requests. Healthy clients also open some spare connections."""
+
+MAX_NAMED = 3
 MIN_STAGE_SHARE = 0.6
 """The share of the bad requests that must end at one stage to name it."""
 
@@ -63,7 +71,8 @@ def _find_failures(evidence: ExposedEvidence) -> Problems:
 def _find_delays(evidence: ExposedEvidence) -> Problems:
     bad = [each for each in evidence.recent_requests if each.outcome == model.SLOW and each.duration_s > SLOW_STEP_S]
     slow = min(evidence.outcomes["slow"], round(add_weights(bad)))
-    if slow >= max(MIN_SLOW, MAX_SLOW * add_weights(evidence.recent_requests)) and not any(_find_failures(evidence)):
+    is_lasting = len({int(each.age_s) for each in bad}) >= MIN_SLOW_SECONDS
+    if is_lasting and slow >= MAX_SLOW * add_weights(evidence.recent_requests) and not any(_find_failures(evidence)):
         yield replace(_explain(evidence, f"{_count(evidence, bad)} were slow", bad), severity="warning")
 
 
@@ -152,3 +161,27 @@ def _detect_failed_requests(evidence: ExposedEvidence) -> Problems:
 )
 def _detect_slow_requests(evidence: ExposedEvidence) -> Problems:
     return (each for each in _find_delays(evidence) if each.hop != "lookup")
+
+
+@CAUSES.add(
+    CALLER_STALLED,
+    "the callers' connections to the proxies open, but their data is lost or late",
+    hop="lookup",
+    symptom="requests time out, are reset or are slow, while the proxies record no failure",
+    evidence="a caller's connections repeatedly stay without a request, or the kernel must resend their responses",
+    fix="check the MTU and the packet filters between these pods and the proxies: {kubectl_origin} get pods -o wide",
+    severity="suspected",
+    rank=Rank.VAGUE,
+    explained_by=_is_explained,
+    is_about_callers=True,
+)
+def _detect_stalls(evidence: ExposedEvidence) -> Problems:
+    stalls = evidence.stalls
+    if stalls.total() >= max(MIN_STALLS, MAX_STALLS * evidence.request_count):
+        names = {each.caller_address: each.caller for each in evidence.recorded or ()}
+        callers = ", ".join(names.get(address, address) for address, _ in stalls.most_common(MAX_NAMED))
+        more = f" and {len(stalls) - MAX_NAMED} more" if len(stalls) > MAX_NAMED else ""
+        yield Problem(
+            f"{stalls.total()} recent connections to {evidence.path.address} stalled; they came from {callers}{more}",
+            severity="suspected" if stalls.total() >= BREAKING_STALLS * evidence.request_count else "warning",
+        )

@@ -12,6 +12,7 @@ from meshkit.services.expose.pod.names import UNREACHABLE
 NO_RESPONSE = "proxies_no_response"
 REQUESTS_FAILING = "requests_failing"
 CALLER_FAILING = "caller_requests_failing"
+CALLER_STALLED = "caller_connections_stalled"
 IMPORT_UNREACHABLE = "import_unreachable"
 EXPLAIN_SILENCE = frozenset(
     {
@@ -29,7 +30,7 @@ CAUSES = Causes[ExposedEvidence]("source sidecar")
 
 def is_fault(_: ExposedEvidence, _symptom: Finding, other: Finding) -> bool:
     """Return whether another finding explains why calls fail."""
-    is_symptom = other.code in (REQUESTS_FAILING, CALLER_FAILING, IMPORT_UNREACHABLE)
+    is_symptom = other.code in (REQUESTS_FAILING, CALLER_FAILING, CALLER_STALLED, IMPORT_UNREACHABLE)
     return other.code == NODE_LOST.code or (other.severity in BREAKING and not is_symptom)
 
 

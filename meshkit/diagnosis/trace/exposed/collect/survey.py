@@ -69,7 +69,7 @@ def _add_entrance_tests(evidence: ExposedEvidence) -> ExposedEvidence:
 
 
 def _has_bad_requests(evidence: ExposedEvidence) -> bool:
-    return bool(evidence.outcomes["requests"])
+    return bool(evidence.outcomes["requests"] or evidence.stalls)
 
 
 def _read_applications(context: Context, found: Paths) -> Paths:

@@ -1,0 +1,77 @@
+"""List the pod's established TCP connections with sock_diag(7), which needs no privileges."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
+
+NETLINK_SOCK_DIAG = 4
+SOCK_DIAG_BY_FAMILY = 20
+DUMP_REQUEST = 0x301
+INET_DIAG_INFO = 2
+ESTABLISHED = 1
+
+# The structs nlmsghdr, inet_diag_req_v2, inet_diag_msg, rtattr and tcp_info, without the fields that aren't needed.
+HEADER = struct.Struct("IHH8x")
+REQUEST = struct.Struct("BBBxI48x")
+MESSAGE = struct.Struct("!4xH18x4s16xQ20x")
+ATTRIBUTE = struct.Struct("HH")
+INFO = struct.Struct("2xB49xI72xQ")
+
+
+class Connection(NamedTuple):
+    """An accepted connection. ``timeouts`` counts how often its oldest unconfirmed packet was resent."""
+
+    cookie: int
+    port: int
+    peer: str
+    timeouts: int
+    silent_s: float
+    received_bytes: int
+
+
+def read(ports: Collection[int]) -> Iterator[Connection]:
+    """Yield the connections to local ports. Raise OSError, or yield none, if the kernel lacks this interface."""
+    for message in _read_messages():
+        port, peer, cookie = MESSAGE.unpack_from(message)
+        if port in ports and len(info := _find_info(message)) >= INFO.size:
+            timeouts, silent_ms, received = INFO.unpack_from(info)
+            yield Connection(
+                cookie,
+                port,
+                socket.inet_ntoa(peer),
+                timeouts=timeouts,
+                silent_s=silent_ms / 1000,
+                received_bytes=received,
+            )
+
+
+def _read_messages() -> Iterator[bytes]:
+    request = REQUEST.pack(socket.AF_INET, socket.IPPROTO_TCP, 1 << (INET_DIAG_INFO - 1), 1 << ESTABLISHED)
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as link:
+        link.settimeout(1)
+        link.send(HEADER.pack(HEADER.size + len(request), SOCK_DIAG_BY_FAMILY, DUMP_REQUEST) + request)
+        while data := link.recv(1 << 16):
+            offset = 0
+            while offset < len(data):
+                length, kind, _ = HEADER.unpack_from(data, offset)
+                if kind != SOCK_DIAG_BY_FAMILY:  # the end, or an error
+                    return
+                yield data[offset + HEADER.size : offset + length]
+                offset += _align(length)
+
+
+def _find_info(message: bytes) -> bytes:
+    offset = MESSAGE.size
+    while offset < len(message):
+        length, kind = ATTRIBUTE.unpack_from(message, offset)
+        if kind == INET_DIAG_INFO:
+            return message[offset + ATTRIBUTE.size : offset + length]
+        offset += _align(length)
+    return b""
+
+
+def _align(length: int) -> int:
+    return length + -length % 4
