@@ -13,6 +13,15 @@ from probes.seen import wait_for_probes
 from meshkit.probes.control.agent_names import PROBE_SELECTOR
 
 pytestmark = [pytest.mark.lab, CUTS_LINKS]
+CALLER = """
+import http.client, time
+for _ in range(100):
+    connection = http.client.HTTPConnection("both")
+    connection.request("GET", "/")
+    connection.getresponse().read()
+    time.sleep(0.5)
+"""
+"""Calls the exposure for 50 s. The proxies don't record the requests of probes."""
 
 
 @pytest.fixture(scope="module")
@@ -86,7 +95,7 @@ def test_failing_requests_of_a_caller_are_an_outage_with_two_messages(world):
     assert "3 samples, 0 failed" in world.probe("run", *ends, "--count=3").stdout
 
     with respond("failing")(world, FIRST), respond("failing")(world, SECOND):
-        assert world.probe("run", *ends, "--for=50s", check=False).returncode == 1
+        world.lab.kubectl(FIRST, "-n", SHOP, "exec", "hook", "--", "python3", "-c", CALLER)
     world.wait_for_outage(began, lambda each: each.layer == "requests" and each.ended, "the end of the failures")
 
     wait_for(lambda: len(list_alerts(world, FIRST, layer="requests")) > 1, "both messages")

@@ -41,13 +41,13 @@ def receive(link):
 
 
 def damage(packet, how):
-    """Turn a TCP packet into a reset or invert the first byte of its data, and correct the checksum."""
+    """Turn a TCP packet into a reset or overwrite the first byte of its data, and correct the checksum."""
     start = (packet[0] & 15) * 4
     segment = bytearray(packet[start:])
     if how == "resets":
         segment[13] = TCP_RESET
     else:
-        segment[(segment[12] >> 4) * 4] ^= 0xFF
+        segment[(segment[12] >> 4) * 4] = 0xFF  # a second inversion in another pod would repair it
     segment[16:18] = bytes(2)
     summed = packet[12:20] + struct.pack("!HH", socket.IPPROTO_TCP, len(segment)) + segment + bytes(len(segment) % 2)
     segment[16:18] = struct.pack("!H", -int.from_bytes(summed) % 0xFFFF)

@@ -16,7 +16,7 @@ from meshkit.services.expose.pod import silent_pods
 from meshkit.services.expose.pod.hop_results import DAMAGED, REFUSED, RESENT, RESET, SILENT, UNANSWERED, Series
 from meshkit.services.expose.pod.view import Address
 
-SPREAD_S = 2.0
+SPREAD_S = 3.0
 MAX_RATE = 250
 """The connections start within this time, but no faster than this many per second."""
 
