@@ -90,13 +90,16 @@ class PodComparison:
     def _find_bad_pods(self, now: float) -> Iterator[tuple[Address, Outcomes]]:
         if all(each.started == each.succeeded and not each.failed for each in self._latest.values()):
             return
+        still_fails: dict[Address, bool] = {}
         for by_pod in self._list_spans(now):
             total = add_up(by_pod.values())
             for pod, own in by_pod.items():
                 siblings = Outcomes(
                     requests=total["requests"] - own["requests"], failed=total["failed"] - own["failed"], unanswered=0
                 )
-                if is_clearly_worse(own, siblings):
+                if own["requests"]:  # its newest requests decide, so that a fault that has ended doesn't count
+                    still_fails.setdefault(pod, own["failed"] > 0)
+                if still_fails.get(pod) and is_clearly_worse(own, siblings):
                     yield pod, own
 
     def _review(self, pod: Address, now: float) -> None:

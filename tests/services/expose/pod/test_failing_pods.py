@@ -112,3 +112,12 @@ def test_pod_returns_if_its_siblings_fail_under_its_load():
     assert traffic.avoided.keys() == {0}
     traffic.run(4, lambda _: ERROR if traffic.random.random() < 0.7 else SUCCESS)
     assert traffic.avoided == {}
+
+
+def test_fault_of_all_pods_causes_no_avoidance_after_its_end():
+    comparison = PodComparison()
+    failed = [230, 20, 20]
+    for period in range(20):
+        succeeded = 5 * period
+        reading = {pod: Counts(number + succeeded, succeeded, number) for pod, number in enumerate(failed)}
+        assert comparison.add(reading, period * POLL_S) == {}
