@@ -12,5 +12,6 @@ def examine(context: Context) -> CheckReport:
     """Run all checks, trace all paths and check every service."""
     found = doctor.examine(context, follow_up=True)
     if not found.is_complete:
-        denials.require_none(found.unavailable)
+        # The names of the parts include the codes of skipped checks, which would read like findings.
+        denials.require_none(("all that the checks need", reason) for _, reason in found.unavailable)
     return CheckReport(found.healthy, found.issues, deep=found)
