@@ -22,3 +22,17 @@ def test_trace_names_cause(scene, code):
     result = run_case(scene, scene.lab, FAULTS[code])
     assert result.trace.output["cause"]["code"] == code, str(result)
     assert not result.score.falsely_healthy, str(result)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        Fault("source", "caller", "direction", "slow", direction="responses"),
+        Fault("destination", "application", "direction", "errors", direction="requests"),
+    ],
+    ids=["unconfirmed responses", "status 400"],
+)
+def test_fault_is_found_although_envoy_sees_no_failure(scene, fault):
+    assert settle(scene) == []
+    result = run_case(scene, scene.lab, fault)
+    assert result.score.passes, str(result)

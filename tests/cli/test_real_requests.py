@@ -84,9 +84,7 @@ def test_trace_of_sidecars_blames_no_hop_behind_untested_network(shop, monkeypat
     assert error.endswith("meshkit trace aks/web eks/shop/api\n")
 
 
-@pytest.mark.parametrize(
-    ("number", "exit_code", "verdict"), [(4, 0, "healthy"), (20, 0, "degraded"), (90, 1, "broken")]
-)
+@pytest.mark.parametrize(("number", "exit_code", "verdict"), [(4, 0, "healthy"), (20, 1, "broken")])
 def test_stalled_connections_count_by_their_share(shop, diagnose, number, exit_code, verdict):
     shop.status["stalls"] = {KEY: {"10.0.0.7": number}}
 

@@ -9,9 +9,8 @@ MIN_LOST = 2
 """A single loss can be chance, however few were sent."""
 HEAVY_LOSS = 0.1
 """The share of lost packets that can make a small request fail, because TCP does not resend packets fast enough."""
-BREAKING_LOSS = 0.02
 MIN_BREAKING_LOST = 3
-"""An exposed port is broken if its callers lose more than this share, and at least this many requests."""
+"""An exposed port is broken if it is lossy, and its callers have lost at least this many requests."""
 OUTAGE_LOST = 4
 OUTAGE_GAP = 20
 """An outage sends a notification, so it needs more losses, with at most this many good probes between any two."""
@@ -43,7 +42,7 @@ def is_lossy(lost: float, sent: float) -> bool:
 
 def is_breaking(lost: float, sent: float) -> bool:
     """Return whether callers lose so many requests that their path is broken."""
-    return lost >= MIN_BREAKING_LOST and lost > BREAKING_LOSS * sent
+    return lost >= MIN_BREAKING_LOST and is_lossy(lost, sent)
 
 
 def get_slow_limit_s(usual_s: float, margin_s: float) -> float:

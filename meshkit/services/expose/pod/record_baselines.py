@@ -1,4 +1,4 @@
-"""Learn how long the answers of each port and path usually take."""
+"""Learn how long the answers of each port and path usually take, and whether a path usually accepts requests."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import math
 import re
 from array import array
 from collections import OrderedDict
+from http import HTTPStatus
 from typing import NamedTuple
 
 from meshkit.base.model import thresholds
@@ -22,6 +23,12 @@ LEARNING_S = 600.0
 
 LONG_POLL_S = 10.0
 """A path is a long poll if a quarter of its requests wait this long."""
+
+REJECTIONS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.TOO_MANY_REQUESTS)
+"""Others are left out, because healthy callers get long series of them, such as 404 while they wait for an object."""
+
+SERIES = 10
+"""Rejections are failures from this many in a row, if the path has once accepted as many requests in a row."""
 
 MAX_BASELINES = 1000
 IDENTIFIER = re.compile(r"/(?!v\d+(?:/|$))[^/\d]*\d[^/]*")
@@ -45,6 +52,15 @@ class Baseline:
         self.began_at = now
         self.answered_at = -math.inf
         self._sampled_at = now
+        self._accepted = 0
+        self._rejected = 0
+
+    def add_status(self, status: int) -> bool:
+        """Count an application's answer, and return whether it shows that the path has stopped accepting requests."""
+        if self._accepted < SERIES:
+            self._accepted = self._accepted + 1 if status < HTTPStatus.BAD_REQUEST else 0
+        self._rejected = self._rejected + 1 if status in REJECTIONS else 0
+        return min(self._accepted, self._rejected) >= SERIES
 
     def add(self, wait_s: float, now: float) -> None:
         """Take a sample if one is due."""

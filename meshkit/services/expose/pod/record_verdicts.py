@@ -48,6 +48,11 @@ def evaluate_request(line: RequestLine, expected: Expectation, rtt_s: float) -> 
     return _evaluate_times(line, expected, rtt_s)
 
 
+def explain_rejection(status: int) -> Verdict:
+    """Return the verdict on a request for a path that has stopped accepting requests."""
+    return Verdict("failed", "application", f"the application now rejects this path with status {status}")
+
+
 def _find_failure(line: RequestLine) -> Verdict | None:
     side = line.entry.side
     status = line.entry.status

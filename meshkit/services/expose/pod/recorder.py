@@ -131,6 +131,8 @@ class Recorder:
         baseline = self._baselines.find(line.entry, now)
         expected = baseline.get_expectation(rtt_s, now)
         entry = line.entry.with_verdict(record_verdicts.evaluate_request(line, expected, rtt_s))
+        if entry.outcome in ("ok", "slow") and entry.status and baseline.path.add_status(entry.status):
+            entry = entry.with_verdict(record_verdicts.explain_rejection(entry.status))
         if entry.outcome != "failed" and None not in (line.times.received_s, line.times.forwarded_s):
             learn = baseline.add_answer if is_usual_sample and line.answer_s is not None else baseline.add_long_wait
             learn(line.wait_s, now)

@@ -18,16 +18,20 @@ HEADER = struct.Struct("IHH8x")
 REQUEST = struct.Struct("BBBxI48x")
 MESSAGE = struct.Struct("!4xH18x4s16xQ20x")
 ATTRIBUTE = struct.Struct("HH")
-INFO = struct.Struct("2xB49xI72xQ")
+INFO = struct.Struct("2xB21xI16xI4xI72xQ")
 
 
 class Connection(NamedTuple):
-    """An accepted connection. ``timeouts`` counts how often its oldest unconfirmed packet was resent."""
+    """An accepted connection.
+
+    ``timeouts`` counts how often its oldest unconfirmed packet was resent. ``unconfirmed_s`` is the age of its newest.
+    """
 
     cookie: int
     port: int
     peer: str
     timeouts: int
+    unconfirmed_s: float
     silent_s: float
     received_bytes: int
 
@@ -37,12 +41,13 @@ def read(ports: Collection[int]) -> Iterator[Connection]:
     for message in _read_messages():
         port, peer, cookie = MESSAGE.unpack_from(message)
         if port in ports and len(info := _find_info(message)) >= INFO.size:
-            timeouts, silent_ms, received = INFO.unpack_from(info)
+            timeouts, unconfirmed, sent_ms, silent_ms, received = INFO.unpack_from(info)
             yield Connection(
                 cookie,
                 port,
                 socket.inet_ntoa(peer),
                 timeouts=timeouts,
+                unconfirmed_s=sent_ms / 1000 if unconfirmed else 0.0,
                 silent_s=silent_ms / 1000,
                 received_bytes=received,
             )

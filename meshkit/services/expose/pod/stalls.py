@@ -47,4 +47,6 @@ class StallWatcher:
 
 
 def _is_stalled(connection: Connection) -> bool:
-    return connection.timeouts > 0 or (not connection.received_bytes and connection.silent_s >= SILENT_S)
+    # The kernel doesn't resend a packet that still waits in one of the node's queues.
+    is_response_stuck = connection.timeouts > 0 or connection.unconfirmed_s > SILENT_S
+    return is_response_stuck or (not connection.received_bytes and connection.silent_s >= SILENT_S)

@@ -87,3 +87,16 @@ def test_long_poll_differs_from_a_hanging_path_and_a_hanging_port():
         hanging.add_long_wait(30, now)
     learn(baselines, "/", 0.09, 3600)
     assert [each.get_expectation(RTT_S, 3600).is_long_poll for each in (poll, hanging)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "failures"),
+    [
+        pytest.param([200] * 10 + [429] * 12 + [200, 429], 3, id="a path stops accepting"),
+        pytest.param([200] * 10 + [400, 400, 200] * 50, 0, id="some requests are invalid"),
+        pytest.param([200] + [403] * 50, 0, id="a path has hardly worked"),
+        pytest.param([200] * 10 + [404] * 50, 0, id="a caller waits for an object"),
+    ],
+)
+def test_only_a_new_series_of_rejections_fails(statuses, failures):
+    assert sum(map(Baselines().find(ENTRY, 0).path.add_status, statuses)) == failures

@@ -25,9 +25,8 @@ MIN_SLOW_SECONDS = 5
 """Slow requests must end in this many different seconds, because one pause of a node delays many at once."""
 
 MAX_STALLS = 0.05
-BREAKING_STALLS = 0.2
 MIN_STALLS = 10
-"""The limits for stalled connections, as shares of the requests. Healthy clients also open some spare connections."""
+"""The limits for stalled connections, per request and in total. Healthy clients also open some spare connections."""
 
 MAX_NAMED = 3
 MIN_STAGE_SHARE = 0.6
@@ -139,7 +138,7 @@ def _detect_callers(evidence: ExposedEvidence) -> Problems:
     REQUESTS_FAILING,
     "the recent requests of callers have failed",
     symptom="callers get server errors or no responses, or their TCP connections close at once",
-    evidence="in the calling proxies, more than 2% of the recent requests have failed; more than 1% is a warning",
+    evidence="in the calling proxies, more than 1% of the recent requests have failed",
     fix=LIST_REQUESTS,
     severity="suspected",
     rank=Rank.VAGUE,
@@ -168,7 +167,7 @@ def _detect_slow_requests(evidence: ExposedEvidence) -> Problems:
     "the callers' connections to the proxies open, but their data is lost or late",
     hop="lookup",
     symptom="requests time out, are reset or are slow, while the proxies record no failure",
-    evidence="a caller's connections repeatedly stay without a request, or the kernel must resend their responses",
+    evidence="a caller's connections repeatedly stay without a request, or it doesn't confirm their responses",
     fix="check the MTU and the packet filters between these pods and the proxies: {kubectl_origin} get pods -o wide",
     severity="suspected",
     rank=Rank.VAGUE,
@@ -182,6 +181,6 @@ def _detect_stalls(evidence: ExposedEvidence) -> Problems:
         callers = ", ".join(names.get(address, address) for address, _ in stalls.most_common(MAX_NAMED))
         more = f" and {len(stalls) - MAX_NAMED} more" if len(stalls) > MAX_NAMED else ""
         yield Problem(
-            f"{stalls.total()} recent connections to {evidence.path.address} stalled; they came from {callers}{more}",
-            severity="suspected" if stalls.total() >= BREAKING_STALLS * evidence.request_count else "warning",
+            f"{stalls.total()} recent connections to {evidence.path.address} stalled "
+            f"between the proxies and {callers}{more}"
         )
