@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -31,6 +32,9 @@ ABSENT = "absent"
 UNREACHABLE = "unreachable"
 CLOSED = "closed"
 SILENT = "silent"
+
+CLOSED_BY_POD = re.compile(r"reset by peer|broken pipe", re.IGNORECASE)
+"""A pattern for the container runtime's errors about a connection that the pod accepted and then closed."""
 
 MAX_TIMEOUT_S = 14.0
 """The observer must report a silent pod before the command's own port forward times out."""

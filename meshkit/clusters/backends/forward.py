@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import http.client
-import re
 import selectors
 import socket
 import ssl
@@ -21,6 +20,7 @@ from typing import Any
 import websocket
 
 from meshkit.base.errors import LostConnectionError, MeshkitError, NoResponseError, UnreachableError
+from meshkit.base.model.observer import CLOSED_BY_POD
 from meshkit.clusters.backends import channel, connection_failure, kube_errors
 from meshkit.clusters.backends.base.kube import Reply
 from meshkit.clusters.backends.channel import PodChannel
@@ -38,9 +38,6 @@ GET_S = 5.0
 
 MAX_REPLY_LENGTH = 16384
 MAX_WHOLE_REPLY_LENGTH = 4 << 20
-
-CLOSED_BY_POD = re.compile(r"reset by peer|broken pipe", re.IGNORECASE)
-"""A pattern for the container runtime's errors about a connection that the pod accepted and then closed."""
 
 
 class Forward:

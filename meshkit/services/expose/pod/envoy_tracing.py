@@ -93,7 +93,7 @@ def add_tracer(view: View, manager: Json) -> Json:
         return manager
     filters = [RESTORE_PARENT]
     tags: list[Json] = [{"tag": name, "literal": {"value": "-"}} for name in HIDDEN_TAGS]
-    if _has_paths(view):
+    if view.records_paths:
         filters.append(PATH_READER)
         tags.append(PATH_TAG)
     return manager | {
@@ -113,10 +113,6 @@ def _create_provider(view: View) -> Json:
     return {"name": "envoy.tracers.opentelemetry", "typed_config": settings}
 
 
-def _has_paths(view: View) -> bool:
-    return bool(view.config.get("record_paths", True))
-
-
 def _get_cluster_name(view: View) -> str:
     """Return a name that changes when paths are turned off, because open connections keep their tracer."""
-    return "spans" if _has_paths(view) else "spans-without-paths"
+    return "spans" if view.records_paths else "spans-without-paths"

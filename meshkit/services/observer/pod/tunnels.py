@@ -8,7 +8,6 @@ from __future__ import annotations
 import base64
 import io
 import os
-import re
 import socket
 import ssl
 import struct
@@ -20,7 +19,7 @@ from http.client import HTTPException, HTTPResponse
 from itertools import cycle
 from typing import Any, Protocol, TypeVar, cast
 
-from meshkit.base.model.observer import ABSENT, BROKEN, UNREACHABLE, Request
+from meshkit.base.model.observer import ABSENT, BROKEN, CLOSED_BY_POD, UNREACHABLE, Request
 from meshkit.base.pod import client
 from meshkit.base.pod.kubernetes import ApiClient
 from meshkit.base.pod.transport import ServerVerification
@@ -37,7 +36,6 @@ LONG_LENGTHS = {126: 2, 127: 8}
 
 DATA = 0
 CHUNK_BYTES = 1 << 15
-CLOSED_BY_POD = re.compile(r"reset by peer|broken pipe", re.IGNORECASE)
 
 T = TypeVar("T")
 
