@@ -29,10 +29,11 @@ def test_trace_names_cause(scene, code):
     [
         Fault("source", "caller", "direction", "slow", direction="responses"),
         Fault("destination", "application", "direction", "errors", direction="requests"),
+        Fault("destination", "proxy", "path", "hangs"),
     ],
-    ids=["unconfirmed responses", "status 400"],
+    ids=["unconfirmed responses", "status 400", "undelivered requests"],
 )
-def test_fault_is_found_although_envoy_sees_no_failure(scene, fault):
+def test_fault_is_placed_although_envoy_cannot_tell(scene, fault):
     assert settle(scene) == []
     result = run_case(scene, scene.lab, fault)
     assert result.score.passes, str(result)

@@ -89,3 +89,12 @@ def test_stalled_connections_count_by_their_share(shop, diagnose, number, exit_c
     shop.status["stalls"] = {KEY: {"10.0.0.7": number}}
 
     assert diagnose(0, exit_code)["verdict"] == verdict
+
+
+def test_application_is_not_blamed_for_requests_that_never_reach_it(shop, diagnose):
+    shop.status["undelivered"] = {KEY: 6}
+
+    cause = diagnose(15, exit_code=1, path="/upload")["cause"]
+
+    assert cause["hop"] == "destination sidecar"
+    assert "MTU" in cause["fix"]

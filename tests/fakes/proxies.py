@@ -88,6 +88,7 @@ class FakeProxies:
             "name_failures": {},
             "entrance_tests": [],
             "stalls": {},
+            "undelivered": {},
             "outcomes": {},
             "avoided_pods": {},
             "withdrawn": "",

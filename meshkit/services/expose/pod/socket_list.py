@@ -16,13 +16,13 @@ ESTABLISHED = 1
 # The structs nlmsghdr, inet_diag_req_v2, inet_diag_msg, rtattr and tcp_info, without the fields that aren't needed.
 HEADER = struct.Struct("IHH8x")
 REQUEST = struct.Struct("BBBxI48x")
-MESSAGE = struct.Struct("!4xH18x4s16xQ20x")
+MESSAGE = struct.Struct("!4xHH16x4s16xQ20x")
 ATTRIBUTE = struct.Struct("HH")
 INFO = struct.Struct("2xB21xI16xI4xI72xQ")
 
 
 class Connection(NamedTuple):
-    """An accepted connection.
+    """A connection with its local port.
 
     ``timeouts`` counts how often its oldest unconfirmed packet was resent. ``unconfirmed_s`` is the age of its newest.
     """
@@ -30,6 +30,7 @@ class Connection(NamedTuple):
     cookie: int
     port: int
     peer: str
+    peer_port: int
     timeouts: int
     unconfirmed_s: float
     silent_s: float
@@ -37,15 +38,16 @@ class Connection(NamedTuple):
 
 
 def read(ports: Collection[int]) -> Iterator[Connection]:
-    """Yield the connections to local ports. Raise OSError, or yield none, if the kernel lacks this interface."""
+    """Yield the connections with these ports at either end. Without this interface, raise OSError or yield none."""
     for message in _read_messages():
-        port, peer, cookie = MESSAGE.unpack_from(message)
-        if port in ports and len(info := _find_info(message)) >= INFO.size:
+        port, peer_port, peer, cookie = MESSAGE.unpack_from(message)
+        if (port in ports or peer_port in ports) and len(info := _find_info(message)) >= INFO.size:
             timeouts, unconfirmed, sent_ms, silent_ms, received = INFO.unpack_from(info)
             yield Connection(
                 cookie,
                 port,
                 socket.inet_ntoa(peer),
+                peer_port,
                 timeouts=timeouts,
                 unconfirmed_s=sent_ms / 1000 if unconfirmed else 0.0,
                 silent_s=silent_ms / 1000,

@@ -1,52 +1,73 @@
-"""Notice callers' connections that open, but carry no data, as with a wrong MTU. Envoy records no failure for them."""
+"""Notice connections that open, but carry no data, as with a wrong MTU. Envoy records no failure for them."""
 
 from __future__ import annotations
 
 import time
 from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from meshkit.services.expose.pod import socket_list
 from meshkit.services.expose.pod.outcomes import MIN_PERIOD_S
 from meshkit.services.expose.pod.socket_list import Connection
 from meshkit.services.expose.pod.state import SharedState
+from meshkit.services.expose.pod.view import View
 
 SILENT_S = 0.5
 MIN_ROUNDS = 4
-"""A caller needs new stalls in this many rounds. A pool that fills, or a pod that ends, causes one burst."""
+"""New stalls must appear in this many rounds. A pool that fills, or a pod that ends, causes one burst."""
+
+Subject = tuple[str, str]
+"""A port's key and a caller's address. The address is empty for the connections to a served port's pods."""
 
 
 class StallWatcher:
-    """Counts the stalled connections of each caller to each HTTP port. On other ports, the server may speak first."""
+    """Counts the stalled connections of HTTP ports. On other ports, the server may speak first."""
 
     def __init__(self, state: SharedState) -> None:
         self._state = state
-        self._known: set[int] = set()
-        self._rounds: list[tuple[float, Counter[tuple[str, str]]]] = []
+        self._known: Collection[int] = ()
+        self._rounds: list[tuple[float, Counter[Subject]]] = []
 
     def __call__(self) -> None:
         """Read the connections once."""
         now = time.monotonic()
-        self._rounds = [*((at, each) for at, each in self._rounds if now - at < MIN_PERIOD_S), (now, self._count_new())]
-        rounds = Counter(name for _, each in self._rounds for name in each)
+        stalled = _find_stalled(self._state.get().view)
+        new = Counter(subject for cookie, subject in stalled.items() if cookie not in self._known)
+        self._known = stalled.keys()
+        self._rounds = [*((at, each) for at, each in self._rounds if now - at < MIN_PERIOD_S), (now, new)]
+        rounds = Counter(subject for _, each in self._rounds for subject in each)
         stalls = defaultdict[str, dict[str, int]](dict)
-        for (key, caller), number in rounds.items():
-            if number >= MIN_ROUNDS:
-                stalls[key][caller] = sum(each[key, caller] for _, each in self._rounds)
-        self._state.record(stalls=dict(stalls))
-
-    def _count_new(self) -> Counter[tuple[str, str]]:
-        view = self._state.get().view
-        keys = {each["listen"]: each["key"] for each in view.imports if each["protocol"] != "tcp"}
-        stalled = []
-        with suppress(OSError):  # sandboxes such as gVisor
-            stalled = list(filter(_is_stalled, socket_list.read(keys))) if keys else []
-        new = [each for each in stalled if each.cookie not in self._known and each.peer not in view.proxy_addresses]
-        self._known = {each.cookie for each in stalled}
-        return Counter((keys[each.port], each.peer) for each in new)
+        undelivered = {}
+        for key, caller in (subject for subject, number in rounds.items() if number >= MIN_ROUNDS):
+            total = sum(each[key, caller] for _, each in self._rounds)
+            if caller:
+                stalls[key][caller] = total
+            else:
+                undelivered[key] = total
+        self._state.record(stalls=dict(stalls), undelivered=undelivered)
 
 
-def _is_stalled(connection: Connection) -> bool:
-    # The kernel doesn't resend a packet that still waits in one of the node's queues.
-    is_response_stuck = connection.timeouts > 0 or connection.unconfirmed_s > SILENT_S
-    return is_response_stuck or (not connection.received_bytes and connection.silent_s >= SILENT_S)
+def _find_stalled(view: View) -> Mapping[int, Subject]:
+    """Return the stalled connections by their cookies."""
+    called = {each["listen"]: each["key"] for each in view.imports if each["protocol"] != "tcp"}
+    exports = [each for each in view.exports if each["protocol"] != "tcp" and not each["host"]]
+    served = {pod: each["key"] for each in exports for pod in view.find_endpoints(each)}
+    ports = {*called, *(port for _, port in served)}
+    found = {}
+    with suppress(OSError):  # sandboxes such as gVisor
+        for each in socket_list.read(ports) if ports else ():
+            if each.port in called and each.peer not in view.proxy_addresses and (_is_stuck(each) or _is_silent(each)):
+                found[each.cookie] = (called[each.port], each.peer)
+            elif (key := served.get((each.peer, each.peer_port))) and _is_stuck(each):
+                found[each.cookie] = (key, "")
+    return found
+
+
+def _is_stuck(connection: Connection) -> bool:
+    """Return whether sent data doesn't arrive. The kernel doesn't resend a packet that waits in the node's queues."""
+    return connection.timeouts > 0 or connection.unconfirmed_s > SILENT_S
+
+
+def _is_silent(connection: Connection) -> bool:
+    return not connection.received_bytes and connection.silent_s >= SILENT_S

@@ -68,6 +68,7 @@ class Snapshot:
     name_failures: Mapping[str, str] = field(default_factory=dict)
     entrance_tests: Sequence[Mapping[str, Series]] = ()
     stalls: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    undelivered: Mapping[str, int] = field(default_factory=dict)
     connected_at: Mapping[str, float] = field(default_factory=dict)
     """The monotonic time of the last successful test connection, by export."""
     envoy_fault: str = ""
@@ -121,6 +122,7 @@ class Observations(TypedDict, total=False):
     name_failures: Mapping[str, str]
     entrance_tests: Sequence[Mapping[str, Series]]
     stalls: Mapping[str, Mapping[str, int]]
+    undelivered: Mapping[str, int]
     connected_at: Mapping[str, float]
     envoy_fault: str
     withdrawn: str

@@ -77,6 +77,8 @@ class ProxyStatus(TypedDict):
     """The recent rounds of test connections to the proxies by ``HOST:PORT``, if any of them had a fault."""
     stalls: NotRequired[dict[str, dict[str, int]]]
     """The recent connections that have opened but carried no data, by called port and caller's address."""
+    undelivered: NotRequired[dict[str, int]]
+    """The recent connections to pods whose kernel didn't confirm a request, by served port."""
     outcomes: NotRequired[dict[str, Outcomes]]
     """The called ports with recent failed or slow requests."""
     avoided_pods: NotRequired[dict[str, list[AvoidedPod]]]

@@ -31,6 +31,7 @@ def read_status(snapshot: Snapshot) -> ProxyStatus:
         "name_failures": dict(snapshot.name_failures),
         "entrance_tests": [dict(each) for each in snapshot.entrance_tests],
         "stalls": {key: dict(each) for key, each in snapshot.stalls.items()},
+        "undelivered": dict(snapshot.undelivered),
         "outcomes": dict(snapshot.outcomes),
         "avoided_pods": {
             key: [AvoidedPod(address=host, outcomes=each.outcomes) for (host, _), each in sorted(pods.items())]

@@ -53,6 +53,7 @@ TRAIT_STAGES: dict[str, Stage] = {
     "node": model.APPLICATION,
 }
 LIST_REQUESTS = "list the requests: {requests}"
+CHECK_NETWORK = "check the MTU and the packet filters between the proxies and the pods: {kubectl} get pods -o wide"
 FIND_HOP = "find the broken hop: {trace}"
 
 CAUSES = Causes[ExposedEvidence]("service")
@@ -88,7 +89,10 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     """Return a problem with the place of the bad requests, and with what they share."""
     traits = shared_traits.find(bad, [each for each in evidence.recent_requests if each.outcome == model.OK])
     stage = _find_stage(bad)
-    if stage:
+    is_undelivered = stage == model.APPLICATION and _count_undelivered(evidence) >= MAX_STALLS * add_weights(bad)
+    if is_undelivered:
+        text += " on the way from the serving proxies to the pods"
+    elif stage:
         text += f" {PLACES[stage]}"
     if common := shared_traits.describe_common(bad):
         text += f" ({common})"
@@ -99,8 +103,15 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     if traits and traits[0].value in map(get_name, evidence.application.pods):
         fix = f"repair or delete the pod. First read its log: {APPLICATION_LOGS}"
         return Problem(text, hop=hop, fix=fix, names={"application": traits[0].value})
+    if is_undelivered:
+        return Problem(text, hop=HOPS[model.SERVING_PROXY], fix=CHECK_NETWORK)
     is_placed = evidence.answer or stage in (model.CALLER, model.APPLICATION)
     return Problem(text, hop=hop, fix="" if is_placed else FIND_HOP)
+
+
+def _count_undelivered(evidence: ExposedEvidence) -> int:
+    """Return the connections on which a pod didn't confirm a request. Its kernel does so even if its program hangs."""
+    return sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in evidence.destination.pages.values())
 
 
 def _find_stage(bad: Sequence[RecordedRequest]) -> Stage:
