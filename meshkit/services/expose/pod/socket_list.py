@@ -18,7 +18,7 @@ HEADER = struct.Struct("IHH8x")
 REQUEST = struct.Struct("BBBxI48x")
 MESSAGE = struct.Struct("!4xHH16x4s16xQ20x")
 ATTRIBUTE = struct.Struct("HH")
-INFO = struct.Struct("2xB21xI16xI4xI72xQ")
+INFO = struct.Struct("2xBB20xI16xI4xI72xQ")
 
 
 class Connection(NamedTuple):
@@ -42,13 +42,13 @@ def read(ports: Collection[int]) -> Iterator[Connection]:
     for message in _read_messages():
         port, peer_port, peer, cookie = MESSAGE.unpack_from(message)
         if (port in ports or peer_port in ports) and len(info := _find_info(message)) >= INFO.size:
-            timeouts, unconfirmed, sent_ms, silent_ms, received = INFO.unpack_from(info)
+            timeouts, probes, unconfirmed, sent_ms, silent_ms, received = INFO.unpack_from(info)
             yield Connection(
                 cookie,
                 port,
                 socket.inet_ntoa(peer),
                 peer_port,
-                timeouts=timeouts,
+                timeouts=timeouts + probes,  # a packet that the pod's own filter drops is repeated as a probe
                 unconfirmed_s=sent_ms / 1000 if unconfirmed else 0.0,
                 silent_s=silent_ms / 1000,
                 received_bytes=received,
