@@ -125,7 +125,7 @@ def test_missing_gateway_explains_silent_proxies(shop):
 
 
 def test_few_failed_requests_are_a_warning(shop, world, tmp_path):
-    set_outcomes(shop, failed=2)
+    set_outcomes(shop, failed=1, requests=50)  # in each of two proxies
     exit_code, codes = read_verdicts(shop, world, tmp_path)
     assert exit_code == 0
     assert "requests_failing" in codes
