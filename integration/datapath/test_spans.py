@@ -124,7 +124,11 @@ def test_proxies_start_and_serve_without_collector(tmp_path, silent_dns, fault):
             for number in range(4 * MAX_EXPORTS + 10):
                 if number == 4 * MAX_EXPORTS:
                     assert max(mesh.caller.read_stats("spans.upstream_rq_(pending_)?active$").values()) <= MAX_EXPORTS
-                    assert not any(mesh.caller.read()[key] for key in ("errors", "reached_limits", "outcomes"))
+                    page = mesh.caller.read()
+                    assert not page["errors"]
+                    assert not page["reached_limits"]
+                    # On a busy machine, the outcomes also have slow requests.
+                    assert not any(each["failed"] for each in page["outcomes"].values())
                     mesh.proxy_settings = []  # the open connection keeps its tracer, but loses the cluster
                     mesh.apply()
                 client.request("GET", "/", headers=headers)
