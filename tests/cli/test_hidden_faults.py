@@ -162,3 +162,17 @@ def test_trace_names_conflict_of_export(world, meshkit):
     exports.export("aks", ports=[HTTP | {"port": 81}])
     cause = find_cause()
     assert (cause["code"], "in aks gets no calls" in cause["evidence"]) == ("export_conflict", True)
+
+
+def test_problem_of_shared_proxies_names_the_users_export(world, meshkit):
+    runner.run(world.context())
+    exports = FakeExports(world)
+    meshkit("federate", "--service-exports")
+    exports.export("eks")
+    exports.states["eks"] = "unreachable"
+
+    problems = json.loads(meshkit("status", "-o", "json").out)["problems"]
+
+    silent = [each for each in problems if each["code"] == "proxies_no_response"]
+    assert {each["subject"] for each in silent} == {"shop/backend"}
+    assert all("eks/shop/backend" in each["fix"] for each in silent)

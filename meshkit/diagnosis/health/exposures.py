@@ -8,7 +8,7 @@ from functools import partial
 from meshkit.base import denials
 from meshkit.base.model.exposure import NONE
 from meshkit.base.model.problems import Problem, Problems, Severity
-from meshkit.base.model.shared_exposure import expose_controllers
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, expose_controllers
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.trace.exposed.causes import EXPOSURE_CAUSES, PROXY_CAUSES
 from meshkit.diagnosis.trace.exposed.collect.exports import EXPORT_PROBLEM, create_hint
@@ -38,7 +38,6 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
     summary = observation.exposed
     for issue in summary.issues:
         if issue.code in codes:
-            first, *others = sorted({summary.exposures[path] for path in issue.paths})
             peer = _find_peer(observation, issue)
             is_local = issue.code in ON_LINKS and not peer
             yield Problem(
@@ -47,7 +46,7 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
                 fix=issue.fix,
                 severity=issue.severity,
                 code=issue.code,
-                subject=f"{first} and {len(others)} more" if others else first,
+                subject=_name_services({summary.exposures[path] for path in issue.paths}),
                 destination=peer,
                 caused_by=() if is_local else CAUSED_BY.get(issue.code, ()),
             )
@@ -58,6 +57,12 @@ def _find_problems(codes: Collection[str], observation: Observation) -> Problems
             else "repair the cluster or pod that doesn't respond, then try again"
         )
         yield Problem(f"could not check {name}: {why}", fix=hint, is_unreadable=True, code="exposure_unavailable")
+
+
+def _name_services(names: Collection[str]) -> str:
+    """Return a problem's subject. It names the exposures of controllers only if no user's Service is affected."""
+    first, *others = sorted([each for each in names if not each.startswith(f"{SHARED_NAMESPACE}/")] or names)
+    return f"{first} and {len(others)} more" if others else first
 
 
 def _find_peer(observation: Observation, issue: Issue) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from meshkit.base.kubernetes import kubectl
 from meshkit.base.model.problems import BREAKING, MOST_SEVERE_FIRST
+from meshkit.base.model.shared_exposure import is_controller
 from meshkit.base.process import hints
 from meshkit.diagnosis.trace import issues
 from meshkit.diagnosis.trace.common.evidence import describe_errors
@@ -47,6 +48,8 @@ class ExposureSummary:
 def summarize(paths: Sequence[ExposedEvidence]) -> ExposureSummary:
     """Return each issue once, with its highest severity on any path."""
     by_path = [(each, find_issues(each)) for each in paths]
+    # The last of equal issues provides the fix, which should name a user's Service.
+    by_path.sort(key=lambda pair: not is_controller(pair[0].path.exposure))
     broken = [evidence.path for evidence, each in by_path if _is_broken(evidence, each)]
     found = [issue for _, each in by_path for issue in each]
     found.sort(key=lambda issue: -MOST_SEVERE_FIRST.index(issue.severity))
