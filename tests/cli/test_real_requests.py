@@ -94,7 +94,8 @@ def test_stalled_connections_count_by_their_share(shop, diagnose, number, exit_c
 def test_application_is_not_blamed_for_requests_that_never_reach_it(shop, diagnose):
     shop.status["undelivered"] = {KEY: 6}
 
-    cause = diagnose(15, exit_code=1, path="/upload")["cause"]
+    cause = diagnose(15, exit_code=1, path="/upload", outcome="abandoned")["cause"]
 
     assert cause["hop"] == "destination sidecar"
     assert "MTU" in cause["fix"]
+    assert diagnose(15, exit_code=1, status=500)["cause"]["hop"] == "service"

@@ -54,9 +54,11 @@ def _find_stalled(view: View) -> Mapping[int, Subject]:
     exports = [each for each in view.exports if each["protocol"] != "tcp" and not each["host"]]
     served = {pod: each["key"] for each in exports for pod in view.find_endpoints(each)}
     ports = {*called, *(port for _, port in served)}
+    if not ports:
+        return {}
     found = {}
     with suppress(OSError):  # sandboxes such as gVisor
-        for each in socket_list.read(ports) if ports else ():
+        for each in socket_list.read(ports):
             if each.port in called and each.peer not in view.proxy_addresses and (_is_stuck(each) or _is_silent(each)):
                 found[each.cookie] = (called[each.port], each.peer)
             elif (key := served.get((each.peer, each.peer_port))) and _is_stuck(each):

@@ -89,7 +89,7 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     """Return a problem with the place of the bad requests, and with what they share."""
     traits = shared_traits.find(bad, [each for each in evidence.recent_requests if each.outcome == model.OK])
     stage = _find_stage(bad)
-    is_undelivered = stage == model.APPLICATION and _count_undelivered(evidence) >= MAX_STALLS * add_weights(bad)
+    is_undelivered = stage == model.APPLICATION and _are_undelivered(evidence, bad)
     if is_undelivered:
         text += " on the way from the serving proxies to the pods"
     elif stage:
@@ -109,9 +109,12 @@ def _explain(evidence: ExposedEvidence, text: str, bad: Sequence[RecordedRequest
     return Problem(text, hop=hop, fix="" if is_placed else FIND_HOP)
 
 
-def _count_undelivered(evidence: ExposedEvidence) -> int:
-    """Return the connections on which a pod didn't confirm a request. Its kernel does so even if its program hangs."""
-    return sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in evidence.destination.pages.values())
+def _are_undelivered(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) -> bool:
+    """Return whether requests waited because pods didn't confirm them. A kernel confirms even if its program hangs."""
+    pages = evidence.destination.pages.values()
+    stalled = sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in pages)
+    waited = sum(each.outcome != model.FAILED for each in bad)
+    return waited >= MIN_STAGE_SHARE * len(bad) and stalled >= MAX_STALLS * add_weights(bad)
 
 
 def _find_stage(bad: Sequence[RecordedRequest]) -> Stage:
