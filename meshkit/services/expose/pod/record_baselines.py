@@ -25,7 +25,7 @@ LONG_POLL_S = 10.0
 """A path is a long poll if a quarter of its requests wait this long."""
 
 REJECTIONS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.METHOD_NOT_ALLOWED, HTTPStatus.TOO_MANY_REQUESTS)
-"""Others are left out, because healthy callers get long series of them, such as 404 while they wait for an object."""
+"""Healthy callers get long series of other statuses, such as 404 while they wait for an object."""
 
 SERIES = 10
 """Rejections are failures from this many in a row, if the path has once accepted as many requests in a row."""

@@ -38,7 +38,7 @@ class Connection(NamedTuple):
 
 
 def read(ports: Collection[int]) -> Iterator[Connection]:
-    """Yield the connections with these ports at either end. Without this interface, raise OSError or yield none."""
+    """Yield the connections with these ports at either end. Without sock_diag, raise OSError or yield none."""
     for message in _read_messages():
         port, peer_port, peer, cookie = MESSAGE.unpack_from(message)
         if (port in ports or peer_port in ports) and len(info := _find_info(message)) >= INFO.size:

@@ -28,6 +28,9 @@ MAX_STALLS = 0.05
 MIN_STALLS = 10
 """The limits for stalled connections, per request and in total. Healthy clients also open some spare connections."""
 
+MIN_UNDELIVERED = 0.05
+"""The stalled connections to pods per bad request that point to the network. Polls notice only some stalls."""
+
 MAX_NAMED = 3
 MIN_STAGE_SHARE = 0.6
 """The share of the bad requests that must end at one stage to name it."""
@@ -114,7 +117,7 @@ def _are_undelivered(evidence: ExposedEvidence, bad: Sequence[RecordedRequest]) 
     pages = evidence.destination.pages.values()
     stalled = sum(page.get("undelivered", {}).get(evidence.path.key, 0) for page in pages)
     waited = sum(each.outcome != model.FAILED for each in bad)
-    return waited >= MIN_STAGE_SHARE * len(bad) and stalled >= MAX_STALLS * add_weights(bad)
+    return waited >= MIN_STAGE_SHARE * len(bad) and stalled >= MIN_UNDELIVERED * add_weights(bad)
 
 
 def _find_stage(bad: Sequence[RecordedRequest]) -> Stage:
