@@ -16,7 +16,7 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters import deletion_plans, lost_clusters
 from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 from meshkit.clusters.contexts import find_context
-from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation import lock, runner, shared_state, state_refresh
 from meshkit.mesh.federation.backup.archive import Backup
 from meshkit.mesh.federation.backup.create import create_backup
 from meshkit.mesh.federation.backup.secret_files import create_file
@@ -144,7 +144,7 @@ def _load_state(caller: Caller, known: FederationIdentity, backup: Backup) -> St
     if local and local.generation >= backup.identity.generation:
         return lookup.load(caller, known)
     state.use(state.keep_ca_key(backup.files))
-    shared_state.refresh(state, known, lookup.open_cluster, partial(lookup.find_contexts, known))
+    state_refresh.refresh(state, known, lookup.open_cluster, partial(lookup.find_contexts, known))
     return state
 
 

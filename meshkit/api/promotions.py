@@ -118,17 +118,23 @@ def _promote(caller: Caller, context: Context, course: Course, *, dry_run: bool)
         return Result(after.federation, planned, datacenters=(promotion.new,))
     caller.say(plan.as_text(after.federation, [(step.name, step.changes) for step in planned]))
     caller.confirm(_create_question(course))
-    # The old primary's lease keeps other runs out until its cluster names the successor.
-    holder = course.before.primary.name if course.before.primary.name not in promotion.lost else promotion.new
-    before = replace(after, federation=after.federation.with_primary(holder))
     with _report_unfinished(context):
-        with lock.held(before, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
-            results = runner.run(watched, first_steps)
-        with lock.held(after, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
-            results += runner.run(watched, takeover)
-            results += _update_rest(watched, promotion.lost)
+        results = _run(after, course, first_steps, takeover)
     namespaces.raise_skipped(context)
     return Result(replace(after.federation, promotion=None), (lost, *results), datacenters=(promotion.new,))
+
+
+def _run(
+    after: Context, course: Course, first_steps: Sequence[Step[Context]], takeover: Sequence[Step[Context]]
+) -> tuple[StepResult, ...]:
+    """Run the steps. The old primary's lease keeps other runs out until its cluster names the successor."""
+    promotion = course.promotion
+    holder = course.before.primary.name if course.before.primary.name not in promotion.lost else promotion.new
+    before = replace(after, federation=after.federation.with_primary(holder))
+    with lock.held(before, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
+        results = runner.run(watched, first_steps)
+    with lock.held(after, COMMAND, during_promotion=True) as locked, node_loss.watch(locked) as watched:
+        return (*results, *runner.run(watched, takeover), *_update_rest(watched, promotion.lost))
 
 
 def _create_first_steps(course: Course, after: Federation) -> list[Step[Context]]:

@@ -8,7 +8,7 @@ from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
 from meshkit.diagnosis.trace.exposed.collect.survey import examine_exposures
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
-from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation import state_refresh
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import readable_state
 
@@ -21,7 +21,7 @@ def read_exposures(context: Context) -> ExposureSummary:
     if known := context.state.identity():
         try:
             shown = replace(known, federation=context.federation)
-            shared_state.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
+            state_refresh.refresh(context.state, shown, lambda dc: context.kube[dc.name], find_contexts=dict)
             readable_state.complete(context.state, shown, lambda dc: context.kube[dc.name])
         except MeshkitError as error:  # keep the last known state, unless it would stay outdated
             denials.raise_first([error])

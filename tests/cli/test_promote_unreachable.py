@@ -4,8 +4,8 @@ import pytest
 
 from fakes.faults import Killer
 from fakes.promotions import PARTS
-from meshkit.mesh.federation.promotion import roles, root_ca
-from meshkit.mesh.federation.rotation import tokens
+from meshkit.mesh.federation.promotion import roles, root_ca, uncrossed_root
+from meshkit.mesh.federation.rotation import mesh_ca, tokens
 
 FORCE = "promote eks --unreachable --yes"
 SURVIVORS = ("eks", "gke")
@@ -29,6 +29,19 @@ def test_survivors_continue_with_new_secrets(team):
     assert "former_primary_left" in team.list_problems()
     team.run("leave aks --skip aks --yes")
     assert "former_primary_left" not in team.list_problems()
+
+
+def test_sidecars_are_rebuilt_once_all_survivors_have_the_new_root(team):
+    def read_defaults():
+        (entry,) = team.world.context(state=team.world.state).consul("eks").config_entries("proxy-defaults")
+        return entry["Config"]
+
+    before = read_defaults()
+    team.lose("aks")
+    team.stop_before(FORCE, mesh_ca, "wait_for_root")
+    assert read_defaults().keys() - before.keys() == {uncrossed_root.MARKER}
+    team.run(FORCE)
+    assert read_defaults() == before
 
 
 def test_primary_that_responds_to_the_survivors_is_not_replaced(team):

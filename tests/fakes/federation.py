@@ -26,7 +26,7 @@ from meshkit.base.events import Event
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.clusters.lost_pods import NodeStates
 from meshkit.clusters.wrappers.composition import GuardedKubes, Guards
-from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation import state_refresh
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.pod_rules import is_mesh_pod
 from meshkit.mesh.federation.state.state_directory import State
@@ -132,7 +132,7 @@ class FakeFederation:
         """Return the context of a new run, which uses the clusters' copy of the state if it is newer."""
         state, known = self.state, self.state.identity()
         assert known
-        shared_state.refresh(state, known, lambda dc: self.clusters[dc.context], dict)
+        state_refresh.refresh(state, known, lambda dc: self.clusters[dc.context], dict)
         with state.locked():
             return self.context(state=state)
 

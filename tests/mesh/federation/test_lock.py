@@ -17,7 +17,7 @@ from meshkit.base.events import Finished
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.deploy import helm_releases
 from meshkit.lab.waiting import wait_until
-from meshkit.mesh.federation import lock, runner, shared_state
+from meshkit.mesh.federation import lock, runner, shared_state, state_refresh
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.state.state_directory import State
@@ -36,7 +36,7 @@ def other(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: Path)
     with monkeypatch.context() as patched:
         patched.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
         state = State("mesh")
-    shared_state.refresh(state, known, lambda dc: mesh.clusters[dc.context], dict)
+    state_refresh.refresh(state, known, lambda dc: mesh.clusters[dc.context], dict)
     return mesh.context(state=state)
 
 
@@ -292,7 +292,7 @@ def test_two_first_federations_end_with_one_ca(
         trust.act(context)
     local = first.state.identity()
     assert local
-    shared_state.refresh(first.state, local, lambda dc: world.clusters[dc.context], dict)
+    state_refresh.refresh(first.state, local, lambda dc: world.clusters[dc.context], dict)
     assert first.state.identity() == second.state.identity()
     assert first.state.ca_certificate() == second.state.ca_certificate()
     assert first.state.secrets() == second.state.secrets()

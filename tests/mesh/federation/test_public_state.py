@@ -9,7 +9,7 @@ import released
 from fakes.federation import FakeFederation
 from meshkit.base.errors import ForbiddenError
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.mesh.federation import manifests, public_state, shared_state
+from meshkit.mesh.federation import manifests, public_state, shared_state, state_refresh
 from meshkit.mesh.federation.desired import readable_state
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
@@ -39,7 +39,7 @@ def load(world, name="other-machine"):
     for cluster in world.clusters.values():
         cluster.faults.forbid("get", "secrets")
     state = State(name)
-    shared_state.refresh(state, world.state.identity(), lambda dc: world.clusters[dc.name], dict)
+    state_refresh.refresh(state, world.state.identity(), lambda dc: world.clusters[dc.name], dict)
     readable_state.complete(state, world.state.identity(), lambda dc: world.clusters[dc.name])
     return state
 

@@ -16,7 +16,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.files.formats import NewerVersionError
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Kube, Ref
-from meshkit.mesh.federation import runner, shared_state
+from meshkit.mesh.federation import runner, shared_state, state_refresh
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 from meshkit.mesh.federation.steps import trust
 
@@ -34,7 +34,7 @@ def elsewhere(mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch, tmp_path: P
         with monkeypatch.context() as patched:
             patched.setenv("MESHKIT_STATE_DIR", str(tmp_path / "other"))
             state = State("mesh")
-        shared_state.refresh(state, known, open_cluster(mesh), dict)
+        state_refresh.refresh(state, known, open_cluster(mesh), dict)
         return state
 
     return load
@@ -104,7 +104,7 @@ def test_settings_that_no_cluster_has_yet_are_kept(mesh: FakeFederation) -> None
     """If a run is killed before it stores new settings in a cluster, the next run continues with these settings."""
     wanted = mesh.state.save_identity(described(gateways=2))
     state = mesh.state
-    shared_state.refresh(state, wanted, open_cluster(mesh), dict)
+    state_refresh.refresh(state, wanted, open_cluster(mesh), dict)
     assert state.identity() == wanted
 
 
@@ -142,7 +142,7 @@ def test_lost_primary_leaves_newest_copy(mesh: FakeFederation, elsewhere: Elsewh
     mesh.clusters["aks"].faults.unreachable = True
     known = mesh.state.identity()
     assert known
-    shared_state.refresh(state := elsewhere(), known, open_cluster(mesh), dict)
+    state_refresh.refresh(state := elsewhere(), known, open_cluster(mesh), dict)
     assert generation(state) == 9
     with state.locked():
         assert [file.name for file in state.path.iterdir()] == ["lock"], "an administrator of gke can change its copy"
@@ -156,7 +156,7 @@ def test_contexts_of_new_datacenters_are_searched(mesh: FakeFederation) -> None:
     trust.act(mesh.context())
     mesh.state.save_identity(known.federation, known.generation)
     state = mesh.state
-    shared_state.refresh(state, known, open_cluster(mesh), lambda: {"gke": "my-gke", "aks": "other"})
+    state_refresh.refresh(state, known, open_cluster(mesh), lambda: {"gke": "my-gke", "aks": "other"})
     identity = state.identity()
     assert identity
     assert [dc.context for dc in identity.federation.datacenters] == ["aks", "eks", "my-gke"]
@@ -183,7 +183,7 @@ def test_recovered_primary_is_searched(mesh: FakeFederation, found: str, expecte
         return clusters[datacenter.context]
 
     state = mesh.state
-    shared_state.refresh(state, known, open_cluster, lambda: {"aks": found, "eks": "eks"})
+    state_refresh.refresh(state, known, open_cluster, lambda: {"aks": found, "eks": "eks"})
     identity = state.identity()
     assert identity
     assert [dc.context for dc in identity.federation.datacenters] == [expected, "eks"]
@@ -201,7 +201,7 @@ def test_state_directory_without_generation_is_migrated(mesh: FakeFederation) ->
     before = mesh.state.identity()
     assert before
     state = mesh.state
-    shared_state.refresh(state, before, open_cluster(mesh), dict)
+    state_refresh.refresh(state, before, open_cluster(mesh), dict)
     assert state.identity() == before
     runner.run(mesh.context())
     assert generation(mesh.state) == 2
@@ -228,7 +228,7 @@ def test_other_federation_with_same_name_is_kept(mesh: FakeFederation) -> None:
     edit(mesh, "aks", id="11111111-1111-4111-8111-111111111111", generation=7)
     assert ours
     state = mesh.state
-    shared_state.refresh(state, ours, open_cluster(mesh), dict)
+    state_refresh.refresh(state, ours, open_cluster(mesh), dict)
     assert state.identity() == ours
 
 
@@ -239,7 +239,7 @@ def test_newer_format_is_refused(mesh: FakeFederation, *, unreachable: bool) -> 
     edit(mesh, "eks" if unreachable else "aks", future=1)
     mesh.clusters["aks"].faults.unreachable = unreachable
     with pytest.raises(NewerVersionError, match=r"a newer version of meshkit changed the federation \(.* unknown key"):
-        shared_state.refresh(mesh.state, known, open_cluster(mesh), dict)
+        state_refresh.refresh(mesh.state, known, open_cluster(mesh), dict)
 
 
 def test_damaged_copy_is_reported(mesh: FakeFederation) -> None:

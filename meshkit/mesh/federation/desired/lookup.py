@@ -18,7 +18,7 @@ from meshkit.clusters.backends.base.kube import Kube
 from meshkit.clusters.backends.kubeconfig_entries import read_contexts
 from meshkit.clusters.cluster import PlainCluster
 from meshkit.clusters.contexts import find_context
-from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation import state_refresh
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.desired import differences, discover, readable_state
@@ -157,7 +157,7 @@ def load(caller: Caller, found: FederationIdentity) -> State:
         name = f"{name}-{found.id[:8]}"
         local = None  # this machine has another federation with the same name
     state = select(name, caller.passphrase)
-    shared_state.refresh(state, found, open_cluster, partial(find_contexts, found))
+    state_refresh.refresh(state, found, open_cluster, partial(find_contexts, found))
     newest = state.identity()
     if local and newest:
         show_changes(caller, f"using newer settings from the clusters of federation {name}:", local, newest.federation)

@@ -22,7 +22,7 @@ NO_COPY = (
 
 
 def complete(state: State, known: FederationIdentity, open_cluster: shared_state.Open) -> None:
-    """Use the public copy if ``shared_state.refresh`` could read no Secret. ``known`` has the kubeconfig contexts.
+    """Use the public copy if ``state_refresh.refresh`` could read no Secret. ``known`` has the kubeconfig contexts.
 
     Raise MeshkitError if the desired state is unknown, or if a missing permission hides whether it is up to date.
     """

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from meshkit.base import kubernetes
-from meshkit.base.kubernetes import find_difference
+from meshkit.base.errors import MeshkitError
+from meshkit.base.kubernetes import find_difference, kubectl
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
@@ -129,6 +130,17 @@ def get_gateway_addresses(context: Context) -> dict[str, str] | None:
     """Return the gateway addresses by datacenter, or None if a gateway has no address."""
     found = context.each(lambda dc: get_gateway_address(context, dc))
     return found if all(found.values()) else None
+
+
+def require_gateway_addresses(context: Context) -> dict[str, str]:
+    """Return the gateway addresses by datacenter, or raise MeshkitError."""
+    found = context.each(lambda dc: get_gateway_address(context, dc))
+    for dc in context.federation.datacenters:
+        if not found[dc.name]:
+            describe = f"{kubectl(dc.context, dc.namespace)} describe service {GATEWAY_SERVICE}"
+            hint = f"run the command again when the load balancer has one; its events show the cause: {describe}"
+            raise MeshkitError("the mesh gateway has no address", hint=hint, scope=dc.name)
+    return found
 
 
 def get_gateway_address(context: Context, datacenter: Datacenter) -> str:

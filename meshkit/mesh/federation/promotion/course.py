@@ -65,24 +65,35 @@ def choose(context: Context, name: str, *, unreachable: bool, skip: Sequence[str
     )
     lost = tuple(dict.fromkeys((*earlier, *([old] if unreachable else []), *skip)))
     course = Course(federation, Promotion(old, name, lost, begun.root if begun and begun.new == name else ""))
+    _check(context, course)
+    if old in course.leaving and not course.is_committed and not _is_primary(context, name):
+        lost_root = mesh_ca.get_active_root(context, name)["ID"]
+        return replace(course, promotion=replace(course.promotion, root=lost_root))
+    return course
+
+
+def _check(context: Context, course: Course) -> None:
+    """Raise MeshkitError if the clusters are in a state in which the course is unsafe or impossible."""
+    promotion = course.promotion
+    begun = course.before.promotion
     survivors = replace(context, federation=course.after)
-    refusals.require_reachable(survivors, course.promotion, is_begun=begun is not None)
-    primary_guards.require_same_primary(context, ignored=lost)
-    new = context.get_cluster(name)
-    if old in course.leaving:
-        refusals.require_lost(context, context.get_cluster(old), new)
+    refusals.require_reachable(survivors, promotion, is_begun=begun is not None)
+    primary_guards.require_same_primary(context, ignored=promotion.lost)
+    if promotion.old in course.leaving:
+        new = context.get_cluster(promotion.new)
+        refusals.require_lost(context, context.get_cluster(promotion.old), new)
         refusals.check_forced(survivors, new)
-        if not course.is_committed and not roles.is_installed_as_primary(context, new):
-            root = mesh_ca.get_active_root(context, name)["ID"]
-            return replace(course, promotion=replace(course.promotion, root=root))
     elif begun is None:
         refusals.check_planned(context)
-    elif not course.is_continued and not roles.is_installed_as_primary(context, new):
+    elif not course.is_continued and not _is_primary(context, promotion.new):
         raise UsageError(
-            f"it is too late to cancel the promotion {begun}, because {name} has restarted as a secondary",
-            hint=f"finish that promotion before you promote {name} again: {begun.command}",
+            f"it is too late to cancel the promotion {begun}, because {promotion.new} has restarted as a secondary",
+            hint=f"finish that promotion before you promote {promotion.new} again: {begun.command}",
         )
-    return course
+
+
+def _is_primary(context: Context, name: str) -> bool:
+    return roles.is_installed_as_primary(context, context.get_cluster(name))
 
 
 def _find_old(federation: Federation, name: str, *, unreachable: bool) -> str:

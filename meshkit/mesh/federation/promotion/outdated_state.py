@@ -11,7 +11,7 @@ from functools import partial
 
 from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.base.model.federation import Datacenter
-from meshkit.mesh.federation import shared_state
+from meshkit.mesh.federation import shared_state, state_refresh
 from meshkit.mesh.federation.desired import lookup
 from meshkit.mesh.federation.state.state_directory import FederationIdentity, State
 
@@ -36,7 +36,7 @@ def find_promoted(state: State, name: str) -> FederationIdentity | None:
 def follow(state: State, promoted: FederationIdentity) -> None:
     """Use the result of ``find_promoted``, with the secrets in its primary's cluster."""
     state.use_trusted(promoted)
-    shared_state.refresh(state, promoted, lookup.open_cluster, partial(lookup.find_contexts, promoted))
+    state_refresh.refresh(state, promoted, lookup.open_cluster, partial(lookup.find_contexts, promoted))
 
 
 def trust_successor(state: State, successor: Datacenter) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from meshkit.base.errors import MeshkitError, RejectedError, UnreachableError
+from meshkit.base.errors import RejectedError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter, Promotion
@@ -107,11 +107,7 @@ def _confirm_late_changes(context: Context, old: Datacenter, confirm: Confirm) -
 
 
 def _update_consul(context: Context, task: str, dc: Datacenter) -> None:
-    addresses = releases.get_gateway_addresses(context)
-    if addresses is None:
-        hint = "find out why its load balancer has none, then run the command again: meshkit status"
-        raise MeshkitError("a mesh gateway has no address", hint=hint)
-    datacenters.update_consul(context, task, dc, addresses)
+    datacenters.update_consul(context, task, dc, releases.require_gateway_addresses(context))
 
 
 def _find_signing_problem(context: Context, dc: Datacenter) -> str:

@@ -6,16 +6,20 @@ new primary can continue. In the end, the new primary creates a key that the old
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Promotion
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.promotion import uncrossed_root
 from meshkit.mesh.federation.rotation import mesh_ca
 from meshkit.mesh.pki import inspect
 from meshkit.mesh.pki.material import PrivateKey
 
+TASK = "root"
 KEY_SETTINGS = {"PrivateKeyType": "ec", "PrivateKeyBits": 256}
 
 
@@ -41,11 +45,14 @@ def replace_root(promotion: Promotion, context: Context) -> None:
         if _read_key(context, dc.name):
             mesh_ca.change_settings(context.consul(dc.name), {})
     if _has_old_root(promotion, context):
+        if promotion.root:
+            uncrossed_root.wait_for_reconnection(context, TASK)
         mesh_ca.create_root(context, is_key_lost=bool(promotion.root))
         if _has_old_root(promotion, context):
             hint = f"read the servers' logs, then run the command again: {promotion.command}"
             raise MeshkitError("Consul has not created a new root CA", hint=hint, scope=promotion.new)
-    mesh_ca.wait_for_root(context, "root")
+    with uncrossed_root.hurry_sidecars(context, TASK) if promotion.root else nullcontext():
+        mesh_ca.wait_for_root(context, TASK)
 
 
 def _has_old_root(promotion: Promotion, context: Context) -> bool:

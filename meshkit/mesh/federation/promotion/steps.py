@@ -86,11 +86,11 @@ def create_takeover(after: Federation, confirm: Confirm, renewals: Sequence[Step
             expected_s=25 * len(after.secondaries),
         ),
         _create_step(
-            "root",
+            root_ca.TASK,
             f"only {promotion.new} has the key of the mesh's root CA",
             [Change("replace", "root CA of sidecars and proxies, with a key that only the new primary has", why=why)],
             partial(root_ca.replace_root, promotion),
-            expected_s=40,
+            expected_s=70 if promotion.root else 40,
         ),
         _create_step(
             "token",

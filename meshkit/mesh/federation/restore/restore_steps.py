@@ -155,10 +155,7 @@ def _create_reason(context: Context) -> str:
 
 
 def _create_spec(context: Context, datacenter: Datacenter) -> ReleaseSpec:
-    addresses = releases.get_gateway_addresses(context)
-    if addresses is None:
-        raise MeshkitError("can't install Consul, because a mesh gateway has no address", hint="run the command again")
-    return releases.create_consul_spec(context, datacenter, addresses)
+    return releases.create_consul_spec(context, datacenter, releases.require_gateway_addresses(context))
 
 
 def _revoke_replaced_tokens(context: Context, backup: Backup) -> None:

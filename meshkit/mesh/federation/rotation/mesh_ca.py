@@ -69,15 +69,22 @@ def wait_for_root(context: Context, task: str = TASK) -> None:
     context.wait(task, context.federation.name, lambda: _find_pending(context))
 
 
-def _find_pending(context: Context) -> str:
-    """Return which datacenter or pod does not use the newest root CA yet, or an empty string."""
+def find_lagging_secondary(context: Context) -> str:
+    """Return which secondary does not use the newest root CA yet, or an empty string."""
     newest = get_active_root(context, context.federation.primary.name)
-    root = inspect.inspect(newest["RootCert"])
     for dc in context.federation.secondaries:
         found = get_active_root(context, dc.name)
         issued = (inspect.is_issued_by(pem, newest["RootCert"]) for pem in found.get("IntermediateCerts") or ())
         if found["RootCert"] != newest["RootCert"] or not any(issued):
             return f"{dc.name} has no intermediate CA from the new root yet"
+    return ""
+
+
+def _find_pending(context: Context) -> str:
+    """Return which datacenter or pod does not use the newest root CA yet, or an empty string."""
+    if lagging := find_lagging_secondary(context):
+        return lagging
+    root = inspect.inspect(get_active_root(context, context.federation.primary.name)["RootCert"])
     certificates, errors = list_certificates(context)
     if errors:
         raise errors[0]

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from itertools import chain, permutations
 
 from meshkit.base import kubernetes
-from meshkit.base.errors import MeshkitError, UnreachableError
+from meshkit.base.errors import UnreachableError
 from meshkit.base.events import Progress
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
@@ -52,10 +52,7 @@ def act(context: Context) -> None:
     If the chart asks for it, start the primary first. A secondary requests its CA 2, 6 and 14 s after it has a leader
     (``retryLoopBackoff`` in Consul's leader_connect.go), and the primary should respond to the second request.
     """
-    addresses = releases.get_gateway_addresses(context)
-    if addresses is None:
-        hint = "run the command again to wait for a new address: meshkit federate"
-        raise MeshkitError("a mesh gateway has no address anymore", hint=hint)
+    addresses = releases.require_gateway_addresses(context)
     chart = get_chart(context.federation)
     if chart.tokens.replicates_at_once and not context.federation.gitops:
         _require_data(context)

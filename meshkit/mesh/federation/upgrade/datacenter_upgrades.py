@@ -110,10 +110,7 @@ class _Upgrade:
 def _upgrade_datacenter(context: Context, move: DatacenterUpgrade) -> None:
     """Upgrade both Helm releases of a datacenter and wait for its workloads."""
     datacenter = move.wanted
-    addresses = releases.get_gateway_addresses(context)
-    if addresses is None:
-        hint = "wait for the addresses of all mesh gateways with: meshkit federate"
-        raise MeshkitError("a mesh gateway has no address", hint=hint)
+    addresses = releases.require_gateway_addresses(context)
     if not move.is_done:
         text = f"upgrading Consul from {move.before.consul} to {move.target.consul}"
         context.observe(Progress(TASK, text, datacenter.name))

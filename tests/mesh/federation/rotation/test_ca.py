@@ -13,7 +13,7 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.events import Note
 from meshkit.base.kubernetes import secret_text
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.mesh.federation import runner, shared_state
+from meshkit.mesh.federation import runner, shared_state, state_refresh
 from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.rotation import catalog, certificates
 from meshkit.mesh.federation.rotation.ca import STEPS, STEPS_WITH_RESTARTS
@@ -85,7 +85,7 @@ def test_lost_key_can_be_replaced(mesh: FakeFederation, monkeypatch: pytest.Monk
     assert known
     monkeypatch.setenv("MESHKIT_STATE_DIR", str(mesh.state.path.parent / "other"))
     state = State("mesh")
-    shared_state.refresh(state, known, lambda dc: mesh.clusters[dc.name], dict)
+    state_refresh.refresh(state, known, lambda dc: mesh.clusters[dc.name], dict)
     assert not state.has_ca_key()
     with state.locked():
         runner.run(mesh.context(state=state), STEPS)

@@ -93,7 +93,7 @@ def test_helm_errors_of_all_clusters_are_reported(world: FakeFederation) -> None
 
 def test_missing_gateway_address_is_an_error(world: FakeFederation) -> None:
     world.clusters["eks"].remove(Ref("Service", "meshkit-mesh-gateway", "consul"))
-    with pytest.raises(MeshkitError, match="a mesh gateway has no address anymore"):
+    with pytest.raises(MeshkitError, match="the mesh gateway has no address"):
         datacenters.act(world.context())
     assert list_installs(world) == {"aks": [], "eks": []}
 
