@@ -74,7 +74,7 @@ def test_forced_promotion_is_refused_while_primary_answers(world, without_old):
 
 
 @pytest.mark.usefixtures("teammate")
-def test_survivors_recover_after_forced_promotion(world, without_old, record_property):
+def test_survivors_recover_after_forced_promotion(world, without_old):
     since = time.time()
     world.forget(OLD)
     change_links(world, "cut")
@@ -83,7 +83,6 @@ def test_survivors_recover_after_forced_promotion(world, without_old, record_pro
 
     world.clients.wait_until_working()
     outages = world.clients.list_outages(since)
-    record_property("outages", outages)
     sys.stdout.write("\n".join(["outages between the survivors:", *(outages or ["none"]), ""]))
     world.wait_for_sidecars()
     world.clients.assert_no_intrusion(since)
