@@ -25,6 +25,7 @@ __all__ = [
     "NamespaceProxies",
     "NodeReport",
     "Outage",
+    "ProbeImport",
     "ProbeReport",
     "ProvisionResult",
     "ReleaseStatus",
@@ -49,6 +50,7 @@ _MODULES = {
     "services.expose.requests.listing": "RequestReport",
     "base.model.federation_state": "Candidate FederationState",
     "probes.bandwidth.results": "BandwidthReport",
+    "probes.blackbox.conversion": "ProbeImport",
     "probes.nodes.node_report": "NodeReport",
     "probes.outages.outage": "Outage",
     "probes.probe_report": "ProbeReport",
@@ -69,6 +71,7 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.trace.engine.result import Diagnosis
     from meshkit.mesh.consul.config_entries import Intention
     from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.blackbox.conversion import ProbeImport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.outages.outage import Outage
     from meshkit.probes.probe_report import ProbeReport

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import zlib
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,10 @@ import pytest
 from base.protocols.http1_differences import ONLY_H11_ACCEPTS, ONLY_MESHKIT_ACCEPTS
 from linux_only import require_programs
 from meshkit.probes.mechanisms.http import HttpTarget
+from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import http2_server, responders
 from probes.authority import Authority, Leaf, server_context
-from probes.once import observe
+from probes.once import Prober, observe
 
 TIMEOUT_S = 60
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -169,3 +171,48 @@ def test_verification_agrees(trusted: str, host: str, *, expected: bool, tmp_pat
         url = f"https://{host}:{port}/"
         theirs = curl(url, "--cacert", str(tmp_path / "roots.pem"), "--connect-to", f"::127.0.0.1:{port}")
         assert probe(url, roots=text, connect_host="127.0.0.1") == theirs == expected
+
+
+USER = {"user": "a", "password": {"env": "SECRET"}}
+SAME_REQUESTS = {
+    "GET": ({}, []),
+    "HEAD": ({"method": "HEAD"}, ["--head"]),
+    "headers": ({"headers": ["x-lower: a", "SOAPAction: b", "Accept: c", "Connection: close"]}, []),
+    "Host": ({"headers": ["X-A: b", "Host: shop.test"]}, []),
+    "POST": ({"method": "POST", "headers": ["Content-Type: text/xml"], "body": "<a/>"}, ["--data", "<a/>"]),
+    "a password": ({"auth": USER}, ["--user", "a:made-up"]),
+    "a bearer token": ({"auth": {"bearer": USER["password"]}}, ["--oauth2-bearer", "made-up"]),
+    "a secret header": ({"auth": {"headers": {"X-Api-Key": USER["password"]}}}, ["-H", "X-Api-Key: made-up"]),
+}
+
+
+@pytest.mark.parametrize("way", ["direct", "proxy", "tunnel"])
+@pytest.mark.parametrize("name", SAME_REQUESTS)
+def test_request_has_same_bytes(name: str, way: str) -> None:
+    fields, arguments = SAME_REQUESTS[name]
+    arguments = [*arguments, *(word for header in fields.get("headers", ()) for word in ("-H", header))]
+    received = []
+
+    def serve(connection: socket.socket) -> None:
+        data = responders.read_head(connection)
+        while b"Content-Length" in data and not data.endswith(b"/>"):
+            data += connection.recv(100)
+        received.append(
+            data.replace(b"Proxy-Connection: Keep-Alive\r\n", b"") if way == "proxy" else data
+        )  # its place differs
+        connection.sendall(b"HTTP/1.1 503 A\r\nContent-Length: 0\r\n\r\n")
+
+    require_programs("curl")
+    with responders.tcp(serve) as port, closing(ProbeResources()) as resources:
+        own = f"http://127.0.0.1:{port}"
+        url = {"direct": own, "proxy": "http://shop.test", "tunnel": "https://shop.test"}[way] + "/a/b?c=d%2F"
+        if way != "direct":
+            fields = fields | {"route": {"proxy": own, "proxy_auth": USER}}
+            arguments += ["--proxy", own, "--proxy-user", "a:made-up"]
+        command = ["curl", "--disable", "--silent", "--noproxy", "", "--user-agent", "meshkit-probe", *arguments, url]
+        subprocess.run(command, env={"PATH": os.environ["PATH"]}, capture_output=True, check=False, timeout=TIMEOUT_S)
+        prober = Prober(resources)
+        prober.set_secrets(SECRET="made-up")
+        prober.run("http", url=url, timeout_s=TIMEOUT_S, **fields)
+    of_curl, of_probe = received
+    assert of_probe == of_curl

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from meshkit.diagnosis.trace.plain.arguments import Via
     from meshkit.mesh.federation.caller import Caller
     from meshkit.probes.bandwidth.results import BandwidthReport
+    from meshkit.probes.blackbox.conversion import ProbeImport
     from meshkit.probes.nodes.node_report import NodeReport
     from meshkit.probes.probe_report import ProbeReport
     from meshkit.probes.specs.request import ProbeRequest
@@ -321,6 +322,12 @@ class Fleet:
             choice = _choose_clusters(contexts, tags, namespace, tuple)
             report = plain_schedules.read_results(caller, choice, since, as_texts(expect))
             return probe_runs.evaluate_objective(report, percent)
+
+    def import_probes(self, *files: Path | str, secrets: Path | str | None = None) -> ProbeImport:
+        """Convert the configuration of blackbox_exporter to a probes.yaml, like ``meshkit probe import``."""
+        from meshkit.api import probe_imports
+
+        return probe_imports.import_probes(files, Path(secrets) if secrets else None)
 
     def probe_nodes(
         self,

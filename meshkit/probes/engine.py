@@ -16,11 +16,12 @@ from functools import partial
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.evaluation.summary import LATE_S
-from meshkit.probes.probe import RETRY_PAUSE_S, Probe
+from meshkit.probes.probe import RETRY_PAUSE_S, Probe, list_references
 from meshkit.probes.reasons import REFUSALS, SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import PEERS
 from meshkit.probes.transport.handshake_budget import HandshakeBudget
+from meshkit.probes.transport.login_guard import LoginGuard
 from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
 
@@ -69,6 +70,7 @@ class Engine:
         self._skip = skip
         self._limit = in_flight_limit
         self._handshakes = HandshakeBudget()
+        self._guards: dict[str, LoginGuard] = {}
 
     def run(
         self,
@@ -83,6 +85,8 @@ class Engine:
         Then finish the probes in flight, unless ``stop`` returned True.
         """
         loop = self._resources.loop
+        probes = list(probes)
+        self._guard_logins(probes)
         begin = time.monotonic()
         end = math.inf if for_s is None else begin + for_s
         plain: list[Due] = []
@@ -110,6 +114,12 @@ class Engine:
             if plain or secure or loop.in_flight:
                 loop.turn(min(following, now + IDLE_S, end if now < end else math.inf))
 
+    def _guard_logins(self, probes: Iterable[Probe]) -> None:
+        secrets = self._resources.secrets
+        for probe in probes if secrets.readings else ():
+            if references := list_references([probe]):
+                self._guards[probe.id] = LoginGuard(secrets, references, self._resources.servers.may_repeat)
+
     def _start_batch(self, due: list[Due], now: float, resume: float, budget: HandshakeBudget | None = None) -> float:
         """Start the probes that are due. Return the time of the next batch. After a start, pause until ``resume``."""
         servers = self._resources.servers
@@ -120,7 +130,8 @@ class Engine:
             allowed = max(when, budget.next_start) if budget else when
             if allowed > now:
                 return max(allowed, resume) if started else allowed
-            if servers.paused and servers.is_paused(probe.target):
+            guard = self._guards.get(probe.id)
+            if (guard and guard.is_trying) or (servers.paused and servers.is_paused(probe.target)):
                 heapq.heapreplace(due, (now + PAUSED_S, place, probe, starts))
                 continue
             if starts < math.inf:  # a run with a count can take longer instead of skipping starts
@@ -154,9 +165,14 @@ class Engine:
             if budget:
                 budget.reserve(now)
             sample = Sample(late_s=late_s, timeout_s=probe.timeout_s)
-            steps = probe.target.observe(self._resources, sample)
+            steps = self._observe(probe, sample)
             self._resources.loop.spawn(steps, sample, now + probe.timeout_s, partial(self._finish, probe))
         return due + probe.interval_s
+
+    def _observe(self, probe: Probe, sample: Sample) -> Steps:
+        if guard := self._guards.get(probe.id):
+            return guard.run(partial(probe.target.observe, self._resources, sample), sample)
+        return probe.target.observe(self._resources, sample)
 
     def _finish(self, probe: Probe, sample: Sample, failed: tuple[Sample, ...] = ()) -> None:
         """Pass on a probe's result, or repeat the probe. ``failed`` are its earlier attempts."""
@@ -181,7 +197,7 @@ class Engine:
         def run() -> Steps:
             yield WAIT_FOR_KEY, object(), begin
             try:
-                yield from probe.target.observe(self._resources, sample)
+                yield from self._observe(probe, sample)
             except ProbeFailed as error:
                 if error.reason == SPARED:  # the failure must not get lost
                     raise ProbeFailed(last.reason, last.detail) from error

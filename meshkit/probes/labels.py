@@ -11,6 +11,8 @@ from meshkit.base.pod.prometheus import Labels, MetricFamily
 
 MAX_LABELS = 16
 MAX_LENGTH = 128
+CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Characters that end a line, control a terminal or the direction of text, or have no form in UTF-8."""
 
 _OF_SERIES = ("src_cluster", "dst_cluster", "service", "probe", "src_zone", "src_node", "target")
 _OF_METRICS = ("phase", "source", "result", "reason", "expectation", "state", "standing", "scope", "culprit", "le")
@@ -28,8 +30,10 @@ def parse_labels(given: Mapping[str, Any]) -> Labels:
             raise ValueError("the name of a label needs a letter, and then at most 62 letters, digits and underscores")
         if name in RESERVED:
             raise ValueError(f"meshkit or Prometheus sets the label {name}, so use a name such as target_{name}")
-        if not (isinstance(value, str) and 0 < len(value) <= MAX_LENGTH and value.isprintable()):
-            raise ValueError(f"the label {name} needs 1 to {MAX_LENGTH} printable characters")
+        if not (isinstance(value, str) and 0 < len(value) <= MAX_LENGTH):
+            raise ValueError(f"the label {name} needs 1 to {MAX_LENGTH} characters")
+        if found := CONTROL.search(value):
+            raise ValueError(f"the label {name} contains the control character U+{ord(found[0]):04X}")
     return tuple(sorted(given.items()))
 
 

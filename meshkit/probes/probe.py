@@ -9,6 +9,7 @@ from typing import Any, ClassVar, Protocol
 from meshkit.base.pod.prometheus import Labels
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.labels import parse_labels
+from meshkit.probes.mechanisms.response import MAX_BYTES
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.series import Series
@@ -26,14 +27,20 @@ MAX_RETRIES = 5
 RETRY_PAUSE_S = 0.2
 
 NEW_FIELDS = frozenset({"auth", "checks", "client", "rcodes", "route", "starttls", "steps", "tls_versions"})
-OPTIONAL_FIELDS = NEW_FIELDS | {"matches", "redirects"}
+OPTIONAL_FIELDS = NEW_FIELDS | {"matches", "redirects", "secret", "ttl", "dont_fragment", "query_class", "iterative"}
 """Fields of targets that some released agents refuse. JSON contains them only if they are set."""
+
+AGENT_LEVEL = 1
+"""Agents report this number. It rises when they accept further options."""
 
 USUAL_REDIRECTS = "usual_redirects"
 """The key for an HTTP target without a number of redirects. It is outside the target, where released agents ignore it.
 
 Stored probes without this key follow no redirects, as when they were scheduled.
 """
+
+ANY_SIZE = "any_size"
+"""The key for an HTTP target without ``max_bytes``. Released agents ignore it, and use the number in the target."""
 
 
 class ProbeTarget(Protocol):
@@ -79,7 +86,10 @@ class Probe:
             "retries": self.retries,
             "labels": dict(self.labels),
             USUAL_REDIRECTS: target.get("redirects", 0) is None,
+            ANY_SIZE: target.get("max_bytes", 0) is None,
         }
+        if optional[ANY_SIZE]:
+            target["max_bytes"] = MAX_BYTES
         return {
             "id": self.id,
             "series": asdict(self.series),
@@ -128,7 +138,7 @@ def parse_probe(data: Mapping[str, Any]) -> Probe:
             return Probe(
                 id=name,
                 series=Series(**{key: _text(value, key) for key, value in data["series"].items()}),
-                target=create_target(data["mechanism"], data["target"], follows=bool(data.get(USUAL_REDIRECTS))),
+                target=_parse_target(data),
                 interval_s=_seconds(data["interval_s"], "interval_s"),
                 timeout_s=_seconds(data["timeout_s"], "timeout_s"),
                 expect=tuple(_text(entry, "expect") for entry in data["expect"]),
@@ -143,10 +153,20 @@ def parse_probe(data: Mapping[str, Any]) -> Probe:
         raise ValueError(f"invalid probe: {error}") from error
 
 
-def create_target(mechanism: str, values: Mapping[str, Any], *, follows: bool = True) -> ProbeTarget:
-    """Create a mechanism's target, or raise ValueError. ``follows`` is whether HTTP follows redirects by default."""
-    usual = {"redirects": None} if follows and mechanism == "http" else {}
+def create_target(mechanism: str, values: Mapping[str, Any]) -> ProbeTarget:
+    """Create a mechanism's target from the user's values, or raise ValueError."""
+    usual = {"redirects": None, "max_bytes": None} if mechanism == "http" else {}
     target: ProbeTarget = target_json.load(mechanisms.get_target_class(mechanism), {**usual, **values})
+    return target
+
+
+def _parse_target(data: Mapping[str, Any]) -> ProbeTarget:
+    values = {**data["target"]}
+    if data.get(USUAL_REDIRECTS):
+        values.setdefault("redirects", None)
+    if data.get(ANY_SIZE):
+        values["max_bytes"] = None
+    target: ProbeTarget = target_json.load(mechanisms.get_target_class(data["mechanism"]), values)
     return target
 
 

@@ -13,6 +13,7 @@ from meshkit.base.redaction.messages import redact, shorten
 OK = "ok"
 WRONG_RECORDS = "dns_answer"
 NO_CREDENTIALS = "no_credentials"
+UNCHECKED = "unchecked"
 SPARED = "spared"
 """Ends a probe without a sample, because it could get the prober's address blocked, or its secrets are loading."""
 
@@ -71,6 +72,7 @@ REASONS = {
     NO_CREDENTIALS: "a secret of the probe is missing or invalid",
     "server_error": "the server refused the client with an error of its own",
     "wrong_protocol": "the target speaks another protocol than the probe",
+    UNCHECKED: "the answer exceeds a limit of meshkit, so the result is unknown",
     "no_identity": "the prober has no usable mesh certificate",
     "not_permitted": "the prober's permissions or a local firewall prevent this packet",
     "no_ports": "the prober's machine has no free source port, or no source address for the target",
@@ -82,6 +84,9 @@ REASONS = {
 
 PROBER_FAULTS = frozenset({"no_identity", "not_permitted", "no_ports", "no_files", "no_memory", "internal"})
 """Problems of the prober or its machine, which are independent of the target."""
+
+INCONCLUSIVE = PROBER_FAULTS | {UNCHECKED}
+"""Reasons that count neither for nor against the target."""
 
 MISSING_LOGINS = frozenset({NO_CREDENTIALS, "oauth_failed"})
 UNTESTED = MISSING_LOGINS | {"proxy_failed"}

@@ -44,6 +44,8 @@ class Sample:
     certificates: tuple[tuple[float, float], ...] = ()
     """The validity for each TLS connection of the probe."""
     has_sent_secret: bool = False
+    is_login_refused: bool = False
+    """Whether the probe has sent something that can be a password, and the target has not accepted it."""
     earlier_s: float = 0.0
     """The time that earlier attempts of the probe took."""
     handshake_work_s: float = 0.0

@@ -33,13 +33,13 @@ def load(kind: type[T], values: Mapping[str, Any]) -> T:
 
 
 def _load_value(annotation: Any, value: Any) -> Any:
+    if get_origin(annotation) is dict:
+        return {name: _load_value(get_args(annotation)[1], each) for name, each in value.items()}
     group = find_group(annotation)
     if group is None:
         return tuple(value) if isinstance(value, list) else value
     if get_origin(annotation) is tuple:
         return tuple(load(group, each) for each in value)
-    if get_origin(annotation) is dict:
-        return {name: load(group, each) for name, each in value.items()}
     return value if type(value) in get_args(annotation) else load(group, value)
 
 

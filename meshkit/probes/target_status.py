@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from meshkit.probes.evaluation.summary import Summary, describe_delays
 from meshkit.probes.probe_report import TargetState, TargetStatus
-from meshkit.probes.reasons import PROBER_FAULTS
+from meshkit.probes.reasons import INCONCLUSIVE
 
 Target = tuple[str, str, str]
 """Destination, service and probe."""
@@ -31,7 +31,7 @@ def evaluate(summaries: Iterable[Summary], unhealthy: Collection[str]) -> tuple[
     seen: dict[Target, dict[str, bool]] = {}
     for summary in summaries:
         series = summary.series
-        told = summary.sent - sum(summary.reasons.get(reason, 0) for reason in PROBER_FAULTS)
+        told = summary.sent - sum(summary.reasons.get(reason, 0) for reason in INCONCLUSIVE)
         if series.source not in unhealthy and told:
             votes = seen.setdefault((series.destination, series.service, series.probe), {})
             votes[series.source] = votes.get(series.source, False) or summary.failed < summary.sent

@@ -64,7 +64,7 @@ READING = (
     *("discover", "init", "render", "status", "certificates", "explain", "support-bundle", "version"),
     *("deploy status", "deploy history", "expose list", "traffic", "intentions", "intentions list", "failover list"),
     *("dns status", "probe results", "probe schedule list", "probe schedule test", "lab status", "lab tools"),
-    *("backup create", "backup inspect", "ca export", "ca import"),
+    *("backup create", "backup inspect", "ca export", "ca import", "probe import"),
 )
 """The commands that change no cluster."""
 

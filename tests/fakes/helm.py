@@ -351,7 +351,9 @@ def _schedule(name: str, namespace: str, values: Mapping[str, Any]) -> Iterator[
     labels = {"app": "mesh-probe", "release": name}
     probes = json.dumps({"probes": values["probes"], "window_s": 60, "outages": values.get("outages", {})})
     data = {"probes.json": probes, "wanted.json": values["wanted"]}
-    yield {"apiVersion": "v1", "kind": "ConfigMap", "metadata": _meta(name, namespace, labels), "data": data}
+    packed = {f"{key}.json.gz": text for key, text in values.get("packed", {}).items()}
+    content = {"binaryData": packed} if packed else {"data": data}
+    yield {"apiVersion": "v1", "kind": "ConfigMap", "metadata": _meta(name, namespace, labels), **content}
     if values["jobs"]:
         jobs = {f"{job['name']}.json": json.dumps({"probes": job["probes"]}) for job in values["jobs"]}
         metadata = _meta(f"{name}-jobs", namespace, labels)

@@ -27,6 +27,7 @@ from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.mesh.consul import images
 from meshkit.mesh.consul.config_entries import find_matching_intention, intentions
 from meshkit.mesh.pki import inspect
+from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import AGENT_PORT
 
 _INDEX = itertools.count(10)
@@ -293,7 +294,7 @@ class FakeWan:
         if path.startswith("/results"):
             return 200, json.dumps({"source": datacenter, "windows": []})
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))
-        text = found["data"]["probes.json"] if found else ""
+        text = packed_schedule.read(found, packed_schedule.PROBES, "")
         schedule = {"digest": hashlib.sha256(text.encode()).hexdigest()[:12] if text else "", "rejected": {}}
         return 200, json.dumps({"ok": True, "schedule": schedule, "webhook": {}})
 

@@ -1,6 +1,6 @@
 # Alerting rules for the agents' metrics. The chart replaces names between @ with values of monitoring.thresholds.
 # meshkit_target_status includes the results of other agents. Alerts about pairs use the results of one agent.
-# The loss excludes faults of the prober itself (reasons.PROBER_FAULTS). It also ignores a single failed probe, which can
+# The loss excludes faults and limits of the prober (reasons.INCONCLUSIVE). It also ignores a single failed probe, which can
 # exceed the limit if the window contains few probes.
 # A burn rate must be high in a long and a short window, so that its alert ends soon after the failures. It also needs five
 # failures, because the long window of a new schedule contains few probes.
@@ -51,11 +51,18 @@ groups:
         annotations:
           summary: "the CronJob that probes {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }}) from {{ $labels.src_cluster }} has no current results"
           description: "Its last two jobs stored no usable results. Check the events and logs of the pods with the labels app=mesh-probe,component=job."
+      - alert: MeshProbeUnchecked
+        expr: sum without (result, reason) (increase(meshkit_probes_total{reason="unchecked"}[@window@])) > 1.5
+        for: @down@
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.src_cluster }} can't check the answers of {{ $labels.dst_cluster }}/{{ $labels.service }} ({{ $labels.probe }})"
+          description: "The answers exceed a limit of meshkit, so the target's state is unknown. To see the limit, run: meshkit probe results"
       - alert: MeshProbeLoss
         expr: >-
-          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@]))
-          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > @loss@
-          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[@window@])) > 1.5
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[@window@]))
+          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[@window@])) > @loss@
+          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[@window@])) > 1.5
           unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
           * on (src_cluster, dst_cluster, service, probe) group_right ()
           (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))
@@ -66,11 +73,11 @@ groups:
           description: "The maximum is a share of @loss@ in @window@."
       - alert: MeshProbeBudgetFastBurn
         expr: >-
-          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h]))
-          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h])) / (1 - @slo@ / 100) > 14.4
-          and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m]))
-          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[5m])) / (1 - @slo@ / 100) > 14.4
-          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[1h])) > 4.5
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[1h]))
+          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[1h])) / (1 - @slo@ / 100) > 14.4
+          and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[5m]))
+          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[5m])) / (1 - @slo@ / 100) > 14.4
+          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[1h])) > 4.5
           unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
           * on (src_cluster, dst_cluster, service, probe) group_right ()
           (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))
@@ -81,11 +88,11 @@ groups:
           description: "At the rate of the last 1h, the budget for @slo@% in 30 days lasts less than 50 hours."
       - alert: MeshProbeBudgetSlowBurn
         expr: >-
-          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h]))
-          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h])) / (1 - @slo@ / 100) > 6
-          and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m]))
-          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[30m])) / (1 - @slo@ / 100) > 6
-          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal"}[6h])) > 4.5
+          (sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[6h]))
+          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[6h])) / (1 - @slo@ / 100) > 6
+          and sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[30m]))
+          / sum by (src_cluster, dst_cluster, service, probe) (rate(meshkit_probes_total{reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[30m])) / (1 - @slo@ / 100) > 6
+          and sum by (src_cluster, dst_cluster, service, probe) (increase(meshkit_probes_total{result="failure",reason!~"no_identity|not_permitted|no_ports|no_files|no_memory|internal|unchecked"}[6h])) > 4.5
           unless on (src_cluster, dst_cluster, service, probe) meshkit_probe_failures_tolerated)
           * on (src_cluster, dst_cluster, service, probe) group_right ()
           (group without (instance, pod) (meshkit_probe_labels) or on (src_cluster, dst_cluster, service, probe) group by (src_cluster, dst_cluster, service, probe) (meshkit_probes_total))

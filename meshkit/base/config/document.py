@@ -53,13 +53,22 @@ class Document:
         return problem.line or self.lines.get(where, 1)
 
 
-def read(content: bytes, is_for_helm: Callable[[Where], bool] = lambda _: False) -> Document:
-    """Parse the content of a file. ``is_for_helm`` selects the keys that hold Helm values. Raise YamlError."""
+def read(
+    content: bytes,
+    is_for_helm: Callable[[Where], bool] = lambda _: False,
+    *,
+    is_text: Callable[[Where], bool] = lambda _: False,
+    limits: yaml_loader.Limits = LIMITS,
+) -> Document:
+    """Parse the content of a file. Raise YamlError.
+
+    ``is_for_helm`` selects the keys that hold Helm values, and ``is_text`` those whose values stay as they are typed.
+    """
     roots = (
-        root for root in yaml_loader.compose(content, LIMITS) if (root.tag, root.value) != (yaml_scalars.PLAIN, "")
+        root for root in yaml_loader.compose(content, limits) if (root.tag, root.value) != (yaml_scalars.PLAIN, "")
     )
     root = next(roots, None)
-    reader = _Reader(is_for_helm)
+    reader = _Reader(is_for_helm, is_text)
     if second := next(roots, None):
         hint = "delete the later documents, or remove the --- above if you want their keys too"
         raise YamlError("the file contains more than one document", get_line(second), hint)
@@ -71,8 +80,9 @@ def read(content: bytes, is_for_helm: Callable[[Where], bool] = lambda _: False)
 class _Reader:
     """Convert a document's nodes to values."""
 
-    def __init__(self, is_for_helm: Callable[[Where], bool]) -> None:
+    def __init__(self, is_for_helm: Callable[[Where], bool], is_text: Callable[[Where], bool]) -> None:
         self._is_for_helm = is_for_helm
+        self._is_text = is_text
         self.document = Document()
 
     def convert(self, node: yaml.Node, where: Where, line: int) -> Any:
@@ -89,6 +99,8 @@ class _Reader:
             return items
         if node.tag not in _TAGS:
             raise YamlError("the value has an unknown type, because it starts with !", line, "put the value in quotes")
+        if node.tag == yaml_scalars.PLAIN and node.value and self._is_text(where):
+            return node.value
         value = yaml_loader.convert_scalar(node)
         if node.tag != yaml_scalars.PLAIN:
             return value

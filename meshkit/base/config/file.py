@@ -11,25 +11,27 @@ from meshkit.base.config import document
 from meshkit.base.config.document import Document
 from meshkit.base.config.problem import Problem, Where, create_usage_error
 from meshkit.base.errors import UsageError
-from meshkit.base.yaml.loader import YamlError
+from meshkit.base.yaml.loader import Limits, YamlError
 
 STDIN = "-"
 
 
-def read(
+def read(  # noqa: PLR0913 - the options of document.read
     path: Path | str,
     example: str,
     is_for_helm: Callable[[Where], bool] = lambda _: False,
     *,
     can_be_empty: bool = False,
+    is_text: Callable[[Where], bool] = lambda _: False,
+    limits: Limits = document.LIMITS,
 ) -> tuple[str, Document]:
     """Read a YAML file, or standard input for ``-``. Return the file's name and content.
 
     Raise UsageError if the file can't be read, is empty or is not YAML. ``example`` is the default hint.
     """
-    name = "standard input" if str(path) == STDIN else str(path)
+    name, content = read_bytes(path, example, limits)
     try:
-        found = document.read(_read_bytes(Path(path), name, example), is_for_helm)
+        found = document.read(content, is_for_helm, is_text=is_text, limits=limits)
     except YamlError as error:
         raise UsageError(error.locate(name), hint=error.hint or example) from None
     if found.data is None and not found.problems and not can_be_empty:
@@ -54,13 +56,14 @@ def format_problem(name: str, found: Document, problem: Problem) -> str:
     return f"{name}:{found.line(problem)}: {key}{problem.text}{cause}"
 
 
-def _read_bytes(path: Path, name: str, example: str) -> bytes:
-    """Return the content of a file, up to one byte more than the limit."""
+def read_bytes(path: Path | str, example: str, limits: Limits) -> tuple[str, bytes]:
+    """Return the name and the content of a file, up to one byte more than the limit. Raise UsageError."""
+    name = "standard input" if str(path) == STDIN else str(path)
     try:  # the path may be an endless pipe or device
         if str(path) == STDIN:
-            return sys.stdin.buffer.read(document.LIMITS.size + 1)
-        with path.open("rb") as file:
-            return file.read(document.LIMITS.size + 1)
+            return name, sys.stdin.buffer.read(limits.size + 1)
+        with Path(path).open("rb") as file:
+            return name, file.read(limits.size + 1)
     except FileNotFoundError as error:
         raise UsageError(f"{name}: file not found", hint=example) from error
     except (OSError, ValueError) as error:

@@ -62,7 +62,9 @@ STATE = Format("state", 1)
 """The state directory, and its copies in the Secrets meshkit-state and meshkit-ca-key."""
 
 MARKER = Format("membership", 1)
-SCHEDULE = Format("schedule", 1)
+SCHEDULE = Format("schedule", 2)
+"""Only a compressed schedule has format 2."""
+
 RESULTS = Format("results", 1)
 AGENT_CONFIG = Format("agent configuration", 1)
 DEPLOYMENTS = Format("deployments", 1)

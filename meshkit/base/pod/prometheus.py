@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any, Literal, NamedTuple
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+POINTS_PER_PART = 200
 
 Labels = tuple[tuple[str, str], ...]
 
@@ -32,12 +33,17 @@ class MetricFamily:
 
 def format_metrics(families: Iterable[MetricFamily]) -> str:
     """Return the text for all metrics that have values."""
-    parts: list[str] = []
+    return "".join(format_parts(families))
+
+
+def format_parts(families: Iterable[MetricFamily]) -> Iterator[str]:
+    """Yield the same text in parts. For thousands of probes, the whole text would need most of an agent's memory."""
     for family in families:
-        if family.points:
-            parts.append(f"# HELP {family.name} {family.help}\n# TYPE {family.name} {family.kind}\n")
-            parts.extend(_format_point(family, labels, value) for labels, value in family.points)
-    return "".join(parts)
+        head = f"# HELP {family.name} {family.help}\n# TYPE {family.name} {family.kind}\n"
+        for start in range(0, len(family.points), POINTS_PER_PART):
+            points = family.points[start : start + POINTS_PER_PART]
+            yield head + "".join(_format_point(family, labels, value) for labels, value in points)
+            head = ""
 
 
 def _format_point(family: MetricFamily, labels: Labels, value: Any) -> str:

@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from meshkit.base import denials
-from meshkit.base.errors import MeshkitError
+from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.files import formats
+from meshkit.base.files.inputs import format_size
 from meshkit.base.model.deletions import Deletion
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.base.kube import Manifest, Ref
@@ -24,8 +27,8 @@ from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.probes import target_json
-from meshkit.probes.control import agent_reader, nearby, probe_agent
+from meshkit.probes import packed_schedule, target_json
+from meshkit.probes.control import agent_reader, agent_versions, nearby, probe_agent
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.command_records import record_command
@@ -34,12 +37,16 @@ from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
 from meshkit.probes.outages.settings import OutageSettings
+from meshkit.probes.packed_schedule import PROBES, WANTED
 from meshkit.probes.probe import Probe, list_references, parse_probe
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KEYS, ProbeSpec, ScheduleSpec
 from meshkit.probes.series import Series
 
 TASK = "schedule"
 CHART = helm_releases.get_charts_directory() / "mesh-probe-schedule"
+WINDOW_S = 60
+"""The default of the chart's ``windowSeconds``."""
+
 JOB_COUNT = 20
 JOB_INTERVAL_S = 1.0
 MINUTES_PER_HOUR = 60
@@ -116,6 +123,7 @@ def install_release(session: AnySession, cluster: Cluster, release: ReleaseSpec 
     if release is None:
         uninstall(session, cluster)
         return
+    agent_versions.check_size(session, cluster, is_packed="packed" in release.values)
     namespaces = release.values.get("outages", {}).get("nearby", {})
     revoke_rights(session, cluster, keep=namespaces)
     nearby.grant(session, cluster, namespaces)
@@ -139,7 +147,7 @@ def revoke_rights(session: AnySession, cluster: Cluster, keep: Iterable[str] = (
     found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace)) or {}
     namespaces: set[str] = set()
     with suppress(KeyError, TypeError, ValueError):  # missing, older or damaged
-        namespaces = set(json.loads(found["data"]["probes.json"])["outages"]["nearby"])
+        namespaces = set(json.loads(packed_schedule.read(found, PROBES))["outages"]["nearby"])
     nearby.revoke(session, cluster, sorted(namespaces.difference(keep)))
 
 
@@ -164,7 +172,9 @@ def create_release(
     probes = resolved.probes.get(cluster.name, ())
     if not probes and "nodes" not in given:
         return None
-    by_entry = {entry.name: [probe for probe in probes if resolved.entries[probe.id] == entry.name] for entry in wanted}
+    by_entry: dict[str, list[Probe]] = defaultdict(list)
+    for probe in probes:
+        by_entry[resolved.entries[probe.id]].append(probe)
     loop = [probe.as_json() for probe in probes if probe.interval_s < CRON_JOB_FROM_S]
     jobs = [
         _create_job(entry, by_entry[entry.name])
@@ -177,11 +187,47 @@ def create_release(
         given = {**given, "secrets": sorted({*given.get("secrets", ()), *secrets})}
     if secrets := _list_secrets(probe for probe in probes if probe.interval_s >= CRON_JOB_FROM_S):
         given = {**given, "jobSecrets": secrets}
-    return ReleaseSpec(
-        SCHEDULE_RELEASE,
-        CHART,
-        {**given, "probes": loop, "jobs": jobs, "wanted": json.dumps(chosen, sort_keys=True), "netRaw": raw},
-    )
+    values = {**given, "probes": loop, "jobs": jobs, "wanted": json.dumps(chosen, sort_keys=True), "netRaw": raw}
+    return wrap_values(values)
+
+
+def wrap_values(values: dict[str, Any]) -> ReleaseSpec:
+    """Return the schedule's Helm release for these values. Compress a large schedule."""
+    return ReleaseSpec(SCHEDULE_RELEASE, CHART, _pack_if_large(values))
+
+
+def read_values(session: AnySession, cluster: Cluster) -> dict[str, Any]:
+    """Return a copy of the values of a cluster's schedule, without compression."""
+    values = deepcopy(dict(session.helm(cluster.name).values(SCHEDULE_RELEASE, cluster.namespace)))
+    if packed := values.pop("packed", None):
+        try:
+            values["probes"] = json.loads(packed_schedule.unpack(packed["probes"]))["probes"]
+            values["wanted"] = packed_schedule.unpack(packed["wanted"])
+        except (ValueError, KeyError, TypeError) as error:
+            text = f"can't parse the values of Helm release {SCHEDULE_RELEASE}"
+            raise MeshkitError(
+                text, "replace the schedule: meshkit probe schedule -f probes.yaml", scope=cluster.name
+            ) from error
+    return values
+
+
+def _pack_if_large(values: dict[str, Any]) -> dict[str, Any]:
+    document = {
+        "probes": values.get("probes", []),
+        "window_s": values.get("windowSeconds", WINDOW_S),
+        "outages": values.get("outages", {}),
+    }
+    texts = {
+        "probes": json.dumps(document, sort_keys=True, separators=(",", ":")),
+        "wanted": values.get("wanted", "[]"),
+    }
+    if sum(map(len, texts.values())) <= packed_schedule.MAX_PLAIN_BYTES:
+        return values
+    if max(map(len, texts.values())) > packed_schedule.MAX_UNPACKED_BYTES:
+        text = f"the schedule has more than {format_size(packed_schedule.MAX_UNPACKED_BYTES)} for one cluster"
+        raise UsageError(text, "move long bodies and roots into a Secret, and refer to them")
+    packed = {name: packed_schedule.pack(text) for name, text in texts.items()}
+    return values | {"probes": [], "wanted": "[]", "packed": packed}
 
 
 def _list_secrets(probes: Iterable[Probe]) -> list[str]:
@@ -213,7 +259,7 @@ def _find_agent_problem(session: AnySession, cluster: Cluster) -> str:
     found = session.kube[cluster.name].get(Ref("ConfigMap", SCHEDULE_RELEASE, cluster.namespace))
     if found is None:
         return f"ConfigMap {SCHEDULE_RELEASE} not created yet"
-    digest = hashlib.sha256(found["data"]["probes.json"].encode()).hexdigest()
+    digest = hashlib.sha256(packed_schedule.read(found, PROBES).encode()).hexdigest()
     pod = agent_reader.find_agent_pod(session, cluster)
     status, body = session.kube[cluster.name].pod_get(pod, cluster.namespace, AGENT_PORT, "/health")
     try:
@@ -237,10 +283,9 @@ def _read_config_maps(session: AnySession, cluster: Cluster) -> tuple[Manifest |
 def _parse_schedule(cluster: Cluster, found: Manifest | None, jobs: Manifest | None) -> InstalledSchedule | None:
     if found is None:
         return None
-    data = found.get("data") or {}
-    documents = [data.get("probes.json", "{}"), *((jobs or {}).get("data") or {}).values()]
     try:
-        wanted = tuple(_parse_spec(entry) for entry in json.loads(data.get("wanted.json", "[]")))
+        documents = [packed_schedule.read(found, PROBES, "{}"), *((jobs or {}).get("data") or {}).values()]
+        wanted = tuple(_parse_spec(entry) for entry in json.loads(packed_schedule.read(found, WANTED, "[]")))
         probes = tuple(parse_probe(wire) for text in documents for wire in json.loads(text).get("probes", ()))
         for text in {text for probe in probes for text in probe.expect}:
             expect.parse(text)

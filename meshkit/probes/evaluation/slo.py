@@ -8,7 +8,7 @@ from fractions import Fraction
 
 from meshkit.base.errors import UsageError
 from meshkit.probes.evaluation.summary import Summary
-from meshkit.probes.reasons import PROBER_FAULTS
+from meshkit.probes.reasons import INCONCLUSIVE
 from meshkit.probes.series import Series
 
 MERGED_S = 900.0
@@ -61,7 +61,7 @@ def parse_objective(given: str | float | None) -> float | None:
 
 def count_probes(summary: Summary, expected: Collection[str] = ()) -> int:
     """Return the number of probes that tested the target, without those that had an ``expected`` reason."""
-    return sum(n for reason, n in summary.reasons.items() if reason not in PROBER_FAULTS and reason not in expected)
+    return sum(n for reason, n in summary.reasons.items() if reason not in INCONCLUSIVE and reason not in expected)
 
 
 def find_unmeasured_s(windows: Sequence[Summary], interval_s: float, begin: float, end: float) -> float:

@@ -24,6 +24,7 @@ from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_lin
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.transport.http_fields import Fields
+from meshkit.probes.transport.login_guard import FIRST_PAUSE_S
 from meshkit.probes.transport.logins import Login, format_basic
 from meshkit.probes.transport.loop import Expired, Steps, Wait, wait_until
 from meshkit.probes.transport.probe_resources import ProbeResources
@@ -31,8 +32,8 @@ from meshkit.probes.transport.route import Route
 from meshkit.probes.transport.secret_values import Token
 
 TIMEOUT_S = 10.0
-PAUSE_S = 2.0
-"""Minimum time between requests after a failure or a refused token, so that probes don't flood the server."""
+MAX_RETRY_S = 30.0
+"""The longest pause after a failure that has cost neither a token nor a failed login."""
 
 MAX_BYTES = 65536
 USUAL_LIFETIME_S = 3600.0
@@ -49,18 +50,21 @@ FAILED = "oauth_failed"
 
 
 @dataclass(frozen=True)
-class OAuth2:
-    """A client of an OAuth2 server. ``roots`` are the trusted certificates for ``token_url``."""
+class OAuth2(TlsOptions):
+    """A client of an OAuth2 server. The options for TLS and ``route`` apply to ``token_url``."""
 
     token_url: str
-    client_id: str
-    client_secret: SecretReference
+    client_id: str | SecretReference
+    client_secret: SecretReference | None = None
     scopes: tuple[str, ...] = ()
-    parameters: dict[str, str] = field(default_factory=dict)
-    roots: str | SecretReference = ""
+    parameters: dict[str, str | SecretReference] = field(default_factory=dict)
+    route: Route | None = None
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         parse_url(self.token_url)
+        if not (self.client_secret or self.client or self.parameters):
+            raise ValueError("expected client_secret, or a login in client or parameters")
 
     @cached_property
     def key(self) -> str:
@@ -69,17 +73,17 @@ class OAuth2:
 
     def get_token(self, resources: ProbeResources, record: Sample, route: Route | None) -> Generator[Wait, Any, str]:
         """Return a valid token, and request another one if it is due."""
-        secret = resources.secrets.get_line(record, self.client_secret)
+        login = self._read_login(resources, record)
         token = resources.tokens[self.key]
-        if token.client_secret != secret:
-            token = Token(client_secret=secret)
+        if token.login != login:
+            token = Token(login=login)
             resources.tokens[self.key] = token
         now = monotonic()
         if now >= token.renew_at and not token.is_requested:
             token.is_requested = True
             token.requested_at = now
             own = Sample(has_sent_secret=True)
-            steps = self._request_token(resources, own, route, token)
+            steps = self._request_token(resources, own, self.route or route, token)
             deadline = now + max(TIMEOUT_S, record.timeout_s)
             resources.loop.spawn_background(steps, own, deadline, partial(_end_request, token))
         if now >= token.expires_at:
@@ -91,24 +95,37 @@ class OAuth2:
                 raise ProbeFailed(FAILED, token.error)
         return token.value
 
+    def _read_login(self, resources: ProbeResources, record: Sample) -> dict[str, str]:
+        """Return the parameters, the client's ID and its secret, with the current values of all references."""
+        record.has_sent_secret = True
+        given = {**self.parameters, "client_id": self.client_id, "client_secret": self.client_secret or ""}
+        read = partial(resources.secrets.get_line, record)
+        return {name: value if isinstance(value, str) else read(value) for name, value in given.items()}
+
     def _request_token(self, resources: ProbeResources, record: Sample, route: Route | None, token: Token) -> Steps:
         """Send the login in a header, and after a refusal in the form, because some servers accept only that."""
         scope = {"scope": " ".join(self.scopes)} if self.scopes else {}
-        form = {"grant_type": "client_credentials", **scope, **self.parameters}
-        in_header = (("authorization", format_basic(quote_plus(self.client_id), quote_plus(token.client_secret))),)
-        in_form = {"client_id": self.client_id, "client_secret": token.client_secret}
+        form = {"grant_type": "client_credentials", **scope, **token.login}
+        name = form.pop("client_id")
+        secret = form.pop("client_secret")
+        in_header = (("Authorization", format_basic(quote_plus(name), quote_plus(secret))),)
+        in_form = {"client_id": name} | ({"client_secret": secret} if secret else {})
         for fields, values in ((in_header, form), ((), form | in_form)):
             request = build_request("POST", self.token_url, HEADERS, urlencode(values)).add_fields(fields)
-            client = HttpClient(Peer(request.host, request.port, route), TlsOptions(roots=self.roots))
+            client = HttpClient(Peer(request.host, request.port, route), self)
             try:
                 answer = yield from client.send(resources, record, request, Body(MAX_BYTES, MAX_BYTES))
             except ProbeFailed as error:  # the loop wouldn't report a spared request
                 raise ProbeFailed(FAILED, describe_failure(error.reason, error.detail)) from error
-            if answer.status not in WRONG_LOGIN:
+            record.is_login_refused = answer.status in WRONG_LOGIN
+            if not record.is_login_refused or b"invalid_grant" in answer.body:  # that concerns a user's password
                 break
         token.value, lifetime_s = _parse_token(answer)
         token.renew_at = token.requested_at + RENEW_SHARE * lifetime_s
         token.expires_at = token.requested_at + USABLE_SHARE * lifetime_s
+        if not token.is_refused:
+            token.pause.reset()
+        token.is_refused = False
 
 
 def _end_request(token: Token, sample: Sample) -> None:
@@ -118,7 +135,10 @@ def _end_request(token: Token, sample: Sample) -> None:
         token.error = format_one_line(
             f"the request to token_url failed: {describe_failure(sample.reason, sample.detail)}"
         )
-        token.renew_at = monotonic() + PAUSE_S
+        pause_s = token.pause.extend(monotonic()) - monotonic()
+        token.renew_at = monotonic() + (
+            max(pause_s, FIRST_PAUSE_S) if sample.is_login_refused else min(pause_s, MAX_RETRY_S)
+        )
 
 
 def _parse_token(answer: HttpResponse) -> tuple[str, float]:
@@ -149,15 +169,17 @@ class Auth(Login):
 
     def log_in(self, resources: ProbeResources, record: Sample, route: Route | None) -> Generator[Wait, Any, Fields]:
         """Return the headers for a request."""
-        fields = self.create_fields(resources.secrets, record, "authorization")
+        fields = self.create_fields(resources.secrets, record, "Authorization")
         if self.oauth2:
             token = yield from self.oauth2.get_token(resources, record, route)
-            return *fields, ("authorization", f"Bearer {token}")
+            return *fields, ("Authorization", f"Bearer {token}")
         return fields
 
-    def note_refusal(self, resources: ProbeResources) -> None:
-        """Replace an OAuth2 token soon, because the target has refused it."""
-        if self.oauth2:
-            token = resources.tokens[self.oauth2.key]
-            token.renew_at = min(token.renew_at, token.requested_at + PAUSE_S)
+    def note_refusal(self, resources: ProbeResources, record: Sample) -> None:
+        """Record that the target has refused the login. Replace an OAuth2 token, but less often each time."""
+        record.is_login_refused |= bool(self.password) or any(name.lower() == "authorization" for name in self.headers)
+        token = resources.tokens[self.oauth2.key] if self.oauth2 else None
+        if token and not token.is_refused:
+            token.is_refused = True
+            token.renew_at = min(token.renew_at, token.pause.extend(token.requested_at))
             token.expires_at = min(token.expires_at, token.renew_at)

@@ -13,20 +13,30 @@ from meshkit.probes.transport.searches import CONDITIONS
 
 @dataclass(frozen=True, kw_only=True)
 class Patterns:
-    """Regular expressions that at least one value, no value or every value must contain."""
+    """Regular expressions that at least one value, no value or every value must contain.
+
+    An ``optional`` check passes if there is no value.
+    """
 
     matches: str | None = None
     not_matches: str | None = None
     all_match: str | None = None
+    optional: bool = False
 
     def __post_init__(self) -> None:
         for name in ("matches", "not_matches", "all_match"):
             compile_pattern(name, getattr(self, name) or "")
 
     @cached_property
+    def patterns(self) -> list[str]:
+        """The regular expressions that are set."""
+        return [each for each in (self.matches, self.not_matches, self.all_match) if each is not None]
+
+    @cached_property
     def conditions(self) -> dict[str, Any]:
         """The conditions that are set, by their keys."""
-        return {name: value for name in CONDITIONS if (value := getattr(self, name, None)) is not None}
+        found = {name: value for name in (*CONDITIONS, "exists") if (value := getattr(self, name, None)) is not None}
+        return found | {"optional": True} if found and self.optional else found
 
 
 def compile_pattern(name: str, pattern: str | bytes) -> re.Pattern[Any]:

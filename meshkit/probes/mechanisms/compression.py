@@ -7,11 +7,11 @@ from collections.abc import Generator
 from typing import Any
 
 from meshkit.base.protocols.http1 import split_list
-from meshkit.probes.mechanisms.response import HttpResponse
-from meshkit.probes.reasons import ProbeFailed
+from meshkit.probes.mechanisms.response import MAX_BYTES, HttpResponse, create_size_failure
+from meshkit.probes.reasons import UNCHECKED, ProbeFailed
 from meshkit.probes.transport.loop import Wait, wait_for_next_turn
 
-MAX_BYTES = 16 << 20
+MAX_INFLATED = 16 << 20
 """Maximum size of a decompressed body, even if ``max_bytes`` is higher."""
 
 MAX_CODINGS = 5
@@ -27,7 +27,7 @@ UNSUPPORTED = frozenset({"br", "zstd", "compress"})
 """Codings that Python 3.11 lacks. Other values are ignored, because servers also send ``none`` or ``UTF-8``."""
 
 
-def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes]:
+def decompress(response: HttpResponse, limit: int | None) -> Generator[Wait, Any, bytes]:
     """Return the decompressed body. Raise ProbeFailed if it is invalid or has more than ``limit`` bytes."""
     names = ("content-encoding", "transfer-encoding")
     listed = [coding for name in names for coding in split_list(response.headers.get(name, ""))]
@@ -39,15 +39,15 @@ def decompress(response: HttpResponse, limit: int) -> Generator[Wait, Any, bytes
         return body
     for coding in reversed(codings):
         if coding in UNSUPPORTED:
-            raise ProbeFailed("http_body", f"can't search a body in {coding}; send the header Accept-Encoding: gzip")
+            raise ProbeFailed(UNCHECKED, f"can't search a body in {coding}; send the header Accept-Encoding: gzip")
         try:
-            body = yield from _inflate(body, coding, min(limit, MAX_BYTES))
+            body = yield from _inflate(body, coding, limit)
         except zlib.error as error:
             raise ProbeFailed("http_garbage", f"the body is not valid {coding}") from error
     return body
 
 
-def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes]:
+def _inflate(data: bytes, coding: str, limit: int | None) -> Generator[Wait, Any, bytes]:
     """Return the contents of all gzip members (RFC 1952, 2.2). Like gzip, ignore other bytes at the end."""
     body = bytearray()
     while True:
@@ -59,15 +59,16 @@ def _inflate(data: bytes, coding: str, limit: int) -> Generator[Wait, Any, bytes
         yield wait_for_next_turn()
 
 
-def _inflate_member(data: bytes, coding: str, body: bytearray, limit: int) -> Generator[Wait, Any, bytes]:
+def _inflate_member(data: bytes, coding: str, body: bytearray, limit: int | None) -> Generator[Wait, Any, bytes]:
     """Add the contents of the first member to ``body``, and return the data after that member."""
     # Some servers send deflate without the header of RFC 1950. Adding 32 makes zlib detect its own or gzip's header.
     is_raw = coding == "deflate" and not _has_zlib_header(data)
     inflater = zlib.decompressobj(-zlib.MAX_WBITS if is_raw else zlib.MAX_WBITS + 32)
+    most = MAX_BYTES if limit is None else min(limit, MAX_INFLATED)
     while not inflater.eof and (part := inflater.decompress(data, STEP)):
         body += part
-        if len(body) > limit:
-            raise ProbeFailed("http_too_large", f"the decompressed body has more than {limit} bytes")
+        if len(body) > most:
+            raise create_size_failure("the decompressed body", most, is_own_limit=most != limit)
         data = inflater.unconsumed_tail
         if not inflater.eof:
             yield wait_for_next_turn()

@@ -8,16 +8,19 @@ from typing import Any
 
 from meshkit.base.protocols.http1 import InvalidResponseError, ResponseParser
 from meshkit.probes.mechanisms.addresses import connect_directly
-from meshkit.probes.mechanisms.request import DEFAULTS
+from meshkit.probes.mechanisms.request import USER_AGENT
 from meshkit.probes.mechanisms.stream import TcpStream
 from meshkit.probes.reasons import PROBER_FAULTS, ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample
-from meshkit.probes.transport.http_fields import Fields
+from meshkit.probes.transport.http_fields import Fields, format_head
 from meshkit.probes.transport.loop import Expired, Wait, explain_failure
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.route import Proxy, Route
 
-LOGIN_HEADER = "proxy-authorization"
+LOGIN_HEADER = "Proxy-Authorization"
+KEEP_ALIVE = ("Proxy-Connection", "Keep-Alive")
+"""curl sends this header to each proxy."""
+
 STATUS_REASONS = {403: "prohibited", 500: "unreachable", 502: "unreachable", 503: "unreachable", 504: "unreachable"}
 """The answers to CONNECT that concern the target. Tinyproxy sends 500 if it can't connect."""
 
@@ -57,9 +60,10 @@ def create_proxy_fields(resources: ProbeResources, record: Sample, route: Route,
     return ((LOGIN_HEADER, proxy.authorization),) if proxy.authorization else ()
 
 
-def check_proxy_login(status: int) -> None:
+def check_proxy_login(record: Sample, status: int) -> None:
     """Raise ProbeFailed if the proxy asks for a login."""
     if status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+        record.is_login_refused = record.has_sent_secret
         raise ProbeFailed("proxy_failed", f"the proxy returned status {status}; route.proxy_auth is missing or wrong")
 
 
@@ -68,12 +72,12 @@ def open_tunnel(
 ) -> Generator[Wait, Any, Any]:
     """Return a socket that the proxy has connected to the target, in the phase ``proxy``."""
     authority = _join(*target)
-    fields = (("host", authority), *DEFAULTS.items(), *create_proxy_fields(resources, record, route, proxy))
-    head = "".join(f"{name}: {value}\r\n" for name, value in fields)
+    fields = (("Host", authority), *create_proxy_fields(resources, record, route, proxy), USER_AGENT, KEEP_ALIVE)
     connection = yield from connect_to_proxy(resources, record, route, proxy)
     try:
         record.enter("proxy")
-        status = yield from _ask(connection, f"CONNECT {authority} HTTP/1.1\r\n{head}\r\n".encode())
+        status = yield from _ask(connection, format_head(f"CONNECT {authority} HTTP/1.1", fields))
+        check_proxy_login(record, status)
         _check_status(status, authority)
     except BaseException:
         connection.close()
@@ -100,7 +104,6 @@ def _ask(connection: Any, request: bytes) -> Generator[Wait, Any, int]:
 
 
 def _check_status(status: int, authority: str) -> None:
-    check_proxy_login(status)
     if status not in range(200, 300):
         text = f"the proxy returned status {status} for CONNECT {authority}"
         raise ProbeFailed(STATUS_REASONS.get(status, "proxy_failed"), format_one_line(text))

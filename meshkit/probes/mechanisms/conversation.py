@@ -10,7 +10,7 @@ from typing import Any
 
 from meshkit.probes.mechanisms.checks import compile_pattern
 from meshkit.probes.mechanisms.stream import ByteStream
-from meshkit.probes.reasons import ProbeFailed, format_one_line, quote_start
+from meshkit.probes.reasons import UNCHECKED, ProbeFailed, format_one_line, quote_start
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.transport import searches
@@ -53,6 +53,11 @@ class Step:
         if (digits := self.expect_hex or self.send_hex) and not re.fullmatch(r"(?:[0-9A-Fa-f]{2} ?)+", digits):
             raise ValueError('expected pairs of hexadecimal digits, such as "00 2f"')
 
+    @property
+    def patterns(self) -> tuple[str]:
+        """The regular expression."""
+        return (self.expect,)
+
 
 def check_steps(steps: Sequence[Step]) -> None:
     """Raise ValueError if a step sends a group that the last expression doesn't have."""
@@ -79,6 +84,7 @@ class Conversation:
         self._received = 0
         self._groups: Sequence[bytes] = ()
         self._sent = ""
+        self._has_sent_login = False
 
     def hold(self, steps: Sequence[Step]) -> Steps:
         """Run the steps. Raise ProbeFailed or OSError if one fails."""
@@ -86,6 +92,7 @@ class Conversation:
             if step.send or step.send_hex:
                 self._record.enter("processing")
                 self._sent = step.send
+                self._has_sent_login |= bool(step.secret)
                 yield from self._stream.send(self._create_message(step))
                 continue
             self._skipped = b""
@@ -93,6 +100,7 @@ class Conversation:
                 yield from self._expect_line(step) if step.expect else self._expect_bytes(step)
             except Expired:
                 raise self._create_failure(step, "timeout_processing") from None
+            self._has_sent_login = False
         self._record.leave()
 
     def _create_message(self, step: Step) -> bytes:
@@ -131,7 +139,7 @@ class Conversation:
         """Return whether a line before ``end`` matches. If so, continue after that line."""
         self._record.leave()
         workers = self._resources.searches
-        found = yield from workers.run(step, UNEXPECTED, searches.find_line, step.expect, self._unread[:end])
+        found = yield from workers.run(step, searches.find_line, step.expect, self._unread[:end])
         if found:
             after, self._groups = found
             self._unread = self._unread[after:]
@@ -148,13 +156,14 @@ class Conversation:
         self._unread += data or b""
         self._received += len(data or b"")
         if self._received > MAX_BYTES:
-            raise ProbeFailed(UNEXPECTED, f"the target sent more than {MAX_BYTES} bytes")
+            raise ProbeFailed(UNCHECKED, f"the target sent more than {MAX_BYTES} bytes")
         return data
 
     def _create_failure(self, step: Step, if_silent: str) -> ProbeFailed:
         wanted = f"expected {step.expect or step.expect_hex!r}"
         note = NO_LINE_BREAK if self._sent and not self._sent.endswith("\n") else ""
         if last := self._unread or self._skipped:
+            self._record.is_login_refused = self._has_sent_login
             quoted = self._record.quote(quote_start(last, 80).removeprefix("b"))
             return ProbeFailed(UNEXPECTED, format_one_line(f"{wanted}, received {quoted}{note}"))
         return ProbeFailed(if_silent, format_one_line(f"{wanted}, received nothing{note}"))

@@ -37,7 +37,7 @@ class Cookies:
         """Return the Cookie header for a request, if it gets any cookies."""
         converted = _convert(request)
         self._get_jar(request).add_cookie_header(converted)
-        return (("cookie", value),) if (value := converted.get_header("Cookie")) else ()
+        return (("Cookie", value),) if (value := converted.get_header("Cookie")) else ()
 
     def _get_jar(self, request: HttpRequest) -> CookieJar:
         policy = DefaultCookiePolicy(strict_ns_domain=DefaultCookiePolicy.DomainStrictNonDomain)

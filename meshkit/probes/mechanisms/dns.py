@@ -19,6 +19,7 @@ import dns.flags
 import dns.message
 import dns.name
 import dns.rcode
+import dns.rdataclass
 import dns.rdatatype
 
 from meshkit.probes.mechanisms.dns_checks import DnsCheck, format_sections
@@ -55,7 +56,8 @@ class DnsTarget:
     """An absolute name, a record type and a server.
 
     ``server`` is a host name or an IP address, or "system" for the first server in resolv.conf.
-    Empty ``rcodes`` accept only NOERROR.
+    Empty ``rcodes`` accept only NOERROR. The default ``query_class`` is IN.
+    An ``iterative`` query asks for no recursion.
     """
 
     name: str
@@ -66,6 +68,8 @@ class DnsTarget:
     rcodes: tuple[str, ...] = ()
     checks: tuple[DnsCheck, ...] = ()
     route: DirectRoute | None = None
+    query_class: str = ""
+    iterative: bool = False
     mechanism: ClassVar[str] = "dns"
 
     def __post_init__(self) -> None:
@@ -75,6 +79,8 @@ class DnsTarget:
             dns.rdatatype.from_text(self.type)
         except (dns.exception.DNSException, ValueError) as error:
             raise ValueError(f"dns: {self.type!r} is not a record type") from error
+        if self.query_class not in ("", *dns.rdataclass.RdataClass.__members__):
+            raise ValueError(f"dns: {self.query_class!r} is not a class such as IN or CH")
         for code in self.rcodes:
             if code not in (NO_DATA, *dns.rcode.Rcode.__members__):
                 raise ValueError(f"dns: {code!r} is not a code such as NOERROR, {NO_DATA}, NXDOMAIN or REFUSED")
@@ -103,7 +109,15 @@ class DnsTarget:
     def _query(self) -> Any:
         try:
             name = dns.name.from_text(host_names.to_ascii(self.name))
-            return dns.message.make_query(name, self.type, use_edns=0, payload=PAYLOAD, id=secrets.randbelow(65536))
+            return dns.message.make_query(
+                name,
+                self.type,
+                self.query_class or "IN",
+                use_edns=0,
+                payload=PAYLOAD,
+                id=secrets.randbelow(65536),
+                flags=0 if self.iterative else dns.flags.RD,
+            )
         except (dns.exception.DNSException, UnicodeError, ValueError) as error:
             raise ProbeFailed(
                 "name_not_found", format_one_line(f"{self.name!r} is not a valid DNS name: {error}")

@@ -27,13 +27,13 @@ class DnsCheck(Patterns):
             raise ValueError(f"section must be one of {', '.join(SECTIONS)}, not {self.section!r}")
         if not self.conditions:
             raise ValueError("expected a condition: matches, not_matches or all_match")
-        if any("\t" in pattern or r"\t" in pattern for pattern in self.conditions.values()):
+        if any("\t" in pattern or r"\t" in pattern for pattern in self.patterns):
             raise ValueError("one space separates the fields of a record, so replace each tab")
 
     def apply(self, resources: ProbeResources, sections: Mapping[str, Sequence[str]]) -> Steps:
         """Raise ProbeFailed if the records miss a condition."""
         records = sections[self.section]
-        miss = yield from resources.searches.run(self, WRONG_RECORDS, searches.find_miss, self.conditions, records)
+        miss = yield from resources.searches.run(self, searches.find_miss, self.conditions, records)
         if miss:
             text, record = miss
             detail = f"the {self.section} section {text}" + (f", received {record}" if record else "")

@@ -71,13 +71,13 @@ class GrpcTarget(TlsOptions):
         if is_denial(answer):
             raise ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
         if answer.status == UNAUTHORIZED and self.auth:
-            self.auth.note_refusal(resources)
+            self.auth.note_refusal(resources, record)
         if answer.status != HTTP_OK:
             raise ProbeFailed("http_status", f"status {answer.status}")
         try:
             code, message = grpc.parse_trailers(answer.trailers or answer.headers)
             if code == "UNAUTHENTICATED" and self.auth:
-                self.auth.note_refusal(resources)
+                self.auth.note_refusal(resources, record)
             _check_status(record, code, message)
             state = grpc.parse_state(answer.body)
         except ValueError as error:

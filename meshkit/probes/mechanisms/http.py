@@ -16,14 +16,15 @@ from meshkit.probes.mechanisms.auth import Auth
 from meshkit.probes.mechanisms.connections import check_proxy_login
 from meshkit.probes.mechanisms.http_checks import Hop, HttpCheck, check_https
 from meshkit.probes.mechanisms.http_client import VERSIONS, HttpClient
-from meshkit.probes.mechanisms.request import REDIRECTS, HttpRequest, build_request
-from meshkit.probes.mechanisms.response import Body, HttpResponse
+from meshkit.probes.mechanisms.request import PLACEHOLDER, REDIRECTS, HttpRequest, build_request
+from meshkit.probes.mechanisms.response import MAX_BYTES, Body, HttpResponse
 from meshkit.probes.mechanisms.secure import Peer
 from meshkit.probes.mechanisms.tls import RBAC_DENIED
 from meshkit.probes.mechanisms.tls_options import TlsOptions
 from meshkit.probes.reasons import ProbeFailed, describe_failure, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.transport.http_fields import remove_fields
 from meshkit.probes.transport.loop import Expired, Steps, Wait, explain_failure
 from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.route import Route
@@ -31,7 +32,6 @@ from meshkit.probes.transport.route import Route
 if TYPE_CHECKING:
     from meshkit.probes.mechanisms.cookies import Cookies
 
-MAX_BYTES = 1 << 20
 UNAUTHORIZED = 401
 FORBIDDEN = 403
 KEPT_BYTES = 256
@@ -51,6 +51,7 @@ class HttpTarget(TlsOptions):
     ``headers`` are lines such as ``Name: value``. ``connect_host`` and ``connect_port`` replace the URL's address.
     Empty ``statuses`` accept 200 to 299. ``redirects`` is the maximum number of redirects to follow. None follows the
     usual number, unless ``statuses`` accept a redirect. Without TLS, HTTP/2 needs a server with prior knowledge.
+    Without ``max_bytes``, no size fails the probe. ``secret`` replaces ``${secret}`` in the URL, headers and body.
     """
 
     url: str
@@ -61,11 +62,12 @@ class HttpTarget(TlsOptions):
     statuses: tuple[int, ...] = ()
     contains: str = ""
     matches: str = ""
-    max_bytes: int = MAX_BYTES
+    max_bytes: int | None = MAX_BYTES
     redirects: int | None = 0
     connect_host: str = ""
     connect_port: int = 0
     auth: Auth | None = None
+    secret: SecretReference | None = None
     checks: tuple[HttpCheck, ...] = ()
     route: Route | None = None
     mechanism: ClassVar[str] = "http"
@@ -78,6 +80,8 @@ class HttpTarget(TlsOptions):
             raise ValueError("client needs an https:// URL, because a redirect to HTTPS leads to another origin")
         if self.method == "HEAD" and any(check.needs_body for check in self.checks):
             raise ValueError("a response to HEAD has no body to check")
+        if self.secret and self._request.insert_secret("") == self._request:
+            raise ValueError(f"secret needs {PLACEHOLDER} in the URL's path or query, in a header or in the body")
         _ = self._checks
 
     @cached_property
@@ -90,7 +94,16 @@ class HttpTarget(TlsOptions):
 
     @cached_property
     def _kept_bytes(self) -> int:
-        return self.max_bytes if self.contains or any(check.needs_body for check in self._checks) else KEPT_BYTES
+        is_searched = self.contains or any(check.needs_body for check in self._checks)
+        return self.max_bytes or MAX_BYTES if is_searched else KEPT_BYTES
+
+    @cached_property
+    def _has_secret_body(self) -> bool:
+        return not isinstance(self.body, str) or (bool(self.secret) and PLACEHOLDER in self.body)
+
+    @cached_property
+    def _secret_headers(self) -> set[str]:
+        return {name.lower() for name, value in self._request.fields if self.secret and PLACEHOLDER in value}
 
     @cached_property
     def _client(self) -> HttpClient:
@@ -111,6 +124,8 @@ class HttpTarget(TlsOptions):
     def observe(self, resources: ProbeResources, record: Sample) -> Steps:
         """Send the request, follow redirects and check the responses."""
         request = self._request
+        if self.secret:
+            request = request.insert_secret(resources.secrets.get_line(record, self.secret))
         if not isinstance(self.body, str):
             record.has_sent_secret = True
             request = replace(request, body=resources.secrets.get(self.body).encode())
@@ -128,13 +143,15 @@ class HttpTarget(TlsOptions):
         if auth:
             request = request.add_fields((yield from auth.log_in(resources, record, self.route)))
         answer = yield from client.send(resources, record, request, Body(self.max_bytes, self._kept_bytes))
-        if auth and answer.status == UNAUTHORIZED:
-            auth.note_refusal(resources)
+        if is_own and answer.status == UNAUTHORIZED:
+            record.is_login_refused = bool(request.body) and self._has_secret_body
+            if auth:
+                auth.note_refusal(resources, record)
         is_last = not (_get_location(answer) and self._max_redirects)
         if is_last and answer.status not in (self.statuses or range(200, 300)):
             raise self._create_status_failure(record, answer)
         if self.contains or self._checks:
-            check_https(self.checks, is_secure=request.secure, must_be_secure=is_last)
+            check_https(self.checks, is_secure=request.secure, was_secure=False, is_last=is_last)
             yield from self._check_content(resources, record, Hop(answer, number, is_last, self.max_bytes))
         return None if is_last else answer
 
@@ -148,7 +165,7 @@ class HttpTarget(TlsOptions):
             request = self._create_next_request(record, request, redirect)
             sent = request.add_fields(cookies.create_fields(request)) if cookies else request
             try:
-                check_https(self.checks, is_secure=request.secure, must_be_secure=was_secure)
+                check_https(self.checks, is_secure=request.secure, was_secure=was_secure, is_last=False)
                 following = yield from self._visit(resources, record, sent, number)
             except (ProbeFailed, OSError, Expired) as error:
                 reason, detail = explain_failure(error, record.phase)
@@ -167,9 +184,11 @@ class HttpTarget(TlsOptions):
         except ValueError as error:
             detail = f"can't follow the redirect to {record.quote(_describe_location(location))}"
             raise ProbeFailed("http_garbage", detail) from error
-        if following.body and not isinstance(self.body, str) and following.origin != request.origin:
+        if following.origin == request.origin:
+            return following
+        if following.body and self._has_secret_body:
             raise ProbeFailed("http_redirects", "the redirect would send a secret body to another origin")
-        return following
+        return replace(following, fields=remove_fields(following.fields, self._secret_headers))
 
     def _create_foreign_client(self, request: HttpRequest) -> HttpClient:
         """Return the client for another origin, which gets no client certificate."""
@@ -191,7 +210,7 @@ class HttpTarget(TlsOptions):
             return ProbeFailed("denied", format_one_line(RBAC_DENIED.decode()))
         sender = "the target"
         if self.route and self.route.proxy and not self._request.secure:
-            check_proxy_login(answer.status)
+            check_proxy_login(record, answer.status)
             sender = "the target or the proxy"
         detail = f"{sender} returned status {answer.status}"
         if location := _get_location(answer):

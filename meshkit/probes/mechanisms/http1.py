@@ -34,7 +34,7 @@ def exchange(
         what = record.quote(quote_start(error.data, 40)) if error.data else error.text
         raise ProbeFailed("http_garbage", format_one_line(f"invalid HTTP/1.1 response: {what}")) from error
     record.leave()
-    return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields)
+    return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields, body.is_cut)
 
 
 def _read_body(stream: ByteStream, parser: ResponseParser, body: Body) -> Generator[Wait, Any, None]:

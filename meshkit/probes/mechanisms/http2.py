@@ -41,9 +41,8 @@ def exchange(
                 break
             yield wait_for_next_turn()
     record.leave()
-    return HttpResponse(
-        call.status, merge_headers(call.headers), bytes(body.kept), merge_headers(call.trailers), call.headers
-    )
+    headers = merge_headers(call.headers)
+    return HttpResponse(call.status, headers, bytes(body.kept), merge_headers(call.trailers), call.headers, body.is_cut)
 
 
 def _process_frames(call: Call, record: Sample) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 from meshkit.base.redaction.messages import shorten
 from meshkit.probes.mechanisms import compression
 from meshkit.probes.mechanisms.checks import Patterns
-from meshkit.probes.mechanisms.response import HttpResponse
+from meshkit.probes.mechanisms.response import MAX_BYTES, HttpResponse, create_size_failure
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport import searches
@@ -26,16 +26,18 @@ SECRET_NAME = re.compile(r"cookie|auth|token|secret|passw|key|session|location",
 
 @dataclass
 class Hop:
-    """One response of a probe. ``number`` counts the redirects before it, and ``limit`` is ``max_bytes``."""
+    """One response of a probe. ``number`` counts the redirects before it, and ``limit`` is the user's ``max_bytes``."""
 
     answer: HttpResponse
     number: int
     is_last: bool
-    limit: int
+    limit: int | None
     _body: bytes | None = None
 
     def read_body(self) -> Generator[Wait, Any, bytes]:
         """Return the decompressed body."""
+        if self.answer.is_cut:
+            raise create_size_failure("the body", MAX_BYTES, is_own_limit=True)
         if self._body is None:
             try:
                 self._body = yield from compression.decompress(self.answer, self.limit)
@@ -56,15 +58,20 @@ class HttpCheck(Patterns):
     equals: str | None = None
     above: float | None = None
     below: float | None = None
+    exists: bool | None = None
     hop: str = ""
     https: bool | None = None
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        if self.https is not None and (self.conditions or self.header or self.json or self.hop):
-            raise ValueError("https can't be combined with other keys in one check")
+        if self.https is not None and (self.conditions or self.header or self.json or self.hop not in ("", "last")):
+            raise ValueError("https can't be combined with other keys in one check, except for hop: last")
         if self.https is None and not self.conditions:
             raise ValueError("expected https or a condition in the same check, as in {json: status, equals: up}")
+        if self.exists is not None and not (self.header or self.json):
+            raise ValueError("exists needs the key header or json")
+        if self.exists is False and len(self.conditions) > 1:
+            raise ValueError("exists: false can't be combined with other conditions")
         if self.header and self.json:
             raise ValueError("header can't be combined with json")
         if self.header and not TOKEN.fullmatch(self.header):
@@ -93,13 +100,13 @@ class HttpCheck(Patterns):
         if self.header:
             reason = "http_header"
             values = [each.encode("latin-1").decode(errors="replace") for each in hop.answer.list_values(self.header)]
-            miss = yield from resources.searches.run(self, reason, searches.find_miss, wanted, values)
+            miss = yield from resources.searches.run(self, searches.find_miss, wanted, values)
         else:
             reason = "http_body"
             body = yield from hop.read_body()
-            miss = yield from resources.searches.run(self, reason, searches.find_body_miss, wanted, body, self._path)
+            miss = yield from resources.searches.run(self, searches.find_body_miss, wanted, body, self._path)
         if miss:
-            raise ProbeFailed(reason, format_one_line(self._describe(record, *miss)))
+            raise ProbeFailed(reason, format_one_line(self._describe(record, *miss) + _describe_hop(self, hop)))
 
     def _select_conditions(self, hop: Hop) -> dict[str, Any]:
         if self.hop == "first":
@@ -119,10 +126,19 @@ class HttpCheck(Patterns):
         return f"the {'header' if self.header else 'JSON value'} {name} {text}{received}"
 
 
-def check_https(checks: Sequence[HttpCheck], *, is_secure: bool, must_be_secure: bool) -> None:
+def _describe_hop(check: HttpCheck, hop: Hop) -> str:
+    if hop.is_last:
+        return ""
+    advice = "" if check.hop else "; to check only the final response, add hop: last"
+    return f" in a redirect with status {hop.answer.status}{advice}"
+
+
+def check_https(checks: Sequence[HttpCheck], *, is_secure: bool, was_secure: bool, is_last: bool) -> None:
     """Raise ProbeFailed if a check forbids a request's scheme. Only the first requests may lead from HTTP to HTTPS."""
     for check in checks:
-        if check.https and must_be_secure and not is_secure:
+        if check.hop and not is_last:
+            continue
+        if check.https and (was_secure or is_last) and not is_secure:
             raise ProbeFailed("tls_missing", "the URL does not use HTTPS")
         if check.https is False and is_secure:
             raise ProbeFailed("http_redirects", "the URL uses HTTPS, which a check forbids")

@@ -70,5 +70,5 @@ class HttpClient(NamedTuple):
             return TcpStream(tunnel), request
         connection = yield from connections.connect_to_proxy(resources, record, route, proxy)
         return TcpStream(connection), replace(
-            request.add_fields(fields), path=f"http://{request.authority}{request.path}"
+            request.add_fields((*fields, connections.KEEP_ALIVE)), path=f"http://{request.authority}{request.path}"
         )

@@ -16,11 +16,13 @@ from meshkit.probes.transport.route import DirectRoute
 
 @dataclass(frozen=True)
 class IcmpTarget:
-    """A host name or address, and the payload size in bytes."""
+    """A host name or address, and the payload size in bytes. ``ttl`` is 0 for the system's default."""
 
     host: str
     size: int = 56
     route: DirectRoute | None = None
+    ttl: int = 0
+    dont_fragment: bool = False
     mechanism: ClassVar[str] = "icmp"
 
     def __post_init__(self) -> None:
@@ -31,8 +33,9 @@ class IcmpTarget:
         """Send a request, and wait for the reply or an ICMP error."""
         address = yield from resources.resolve(record, self.host, 0, self.route)
         record.enter("reply")
-        pings = resources.pings(address[0], source=self.route.source if self.route else "")
-        ping = pings.send(address, self.size)
+        source = self.route.source if self.route else ""
+        pings = resources.pings(address[0], dont_fragment=self.dont_fragment, source=source)
+        ping = pings.send(address, self.size, hops=self.ttl)
         try:
             if not ping.reason:
                 yield WAIT_FOR_KEY, ping, 0.0

@@ -6,14 +6,22 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
-from meshkit.base.redaction.messages import shorten
 from meshkit.probes.transport import host_names
-from meshkit.probes.transport.http_fields import TOKEN, Fields, parse_header
+from meshkit.probes.transport.http_fields import TOKEN, Fields, find_value, format_head, parse_header, remove_fields
 
 PORTS = {"http": 80, "https": 443}
 PATH_SAFE = "/%:;=@!$&'()*+,~?[]|"
 
-DEFAULTS = {"user-agent": "meshkit-probe", "accept": "*/*"}
+USER_AGENT = ("User-Agent", "meshkit-probe")
+DEFAULTS = (USER_AGENT, ("Accept", "*/*"))
+
+LOGINS = frozenset({"proxy-authorization", "authorization"})
+"""Headers that curl sends directly after Host, if it has created them."""
+
+ONLY_HTTP1 = frozenset({"connection", "keep-alive", "proxy-connection"})
+"""Headers that HTTP/2 forbids (RFC 9113, 8.2.2)."""
+
+PLACEHOLDER = "${secret}"
 
 CREDENTIALS = frozenset({"authorization", "cookie", "proxy-authorization"})
 """Headers that a redirect must not pass to another server."""
@@ -25,7 +33,7 @@ REDIRECTS = frozenset({*TO_GET, 307, 308})
 
 @dataclass(frozen=True)
 class HttpRequest:
-    """An HTTP request. ``authority`` is the Host header. ``fields`` have lowercase names."""
+    """An HTTP request. ``authority`` is the Host header."""
 
     method: str
     secure: bool
@@ -42,16 +50,31 @@ class HttpRequest:
         return f"{'https' if self.secure else 'http'}://{format_authority(self.secure, self.host, self.port)}"
 
     def add_fields(self, fields: Fields) -> HttpRequest:
-        """Return the request with further headers."""
-        return replace(self, fields=(*self.fields, *fields)) if fields else self
+        """Return the request with further headers, in curl's order. All cookies share one header (RFC 6265, 5.4)."""
+        if not fields:
+            return self
+        others = remove_fields(fields, LOGINS)
+        logins = [field for field in fields if field not in others]
+        kept = remove_fields(self.fields, {name.lower() for name, _ in fields})
+        if (old := find_value(self.fields, "cookie")) and (new := find_value(others, "cookie")):
+            others = (*remove_fields(others, {"cookie"}), ("Cookie", f"{old}; {new}"))
+        return replace(self, fields=(*logins, *kept, *others))
+
+    def insert_secret(self, secret: str) -> HttpRequest:
+        """Return the request with a value instead of the placeholder in its path, its headers and its body."""
+        return replace(
+            self,
+            path=self.path.replace(quote(PLACEHOLDER, safe=PATH_SAFE), quote(secret, safe=PATH_SAFE)),
+            fields=tuple((name, value.replace(PLACEHOLDER, secret)) for name, value in self.fields),
+            body=self.body.replace(PLACEHOLDER.encode(), secret.encode()),
+        )
 
     @cached_property
     def as_http1(self) -> bytes:
         """The whole request for HTTP/1.1."""
-        length = (("content-length", str(len(self.body))),) if self.body or self.method in {"POST", "PUT"} else ()
-        fields = (("host", self.authority), *self.fields, *length, ("connection", "close"))
-        head = "".join(f"{name}: {value}\r\n" for name, value in fields)
-        return f"{self.method} {self.path} HTTP/1.1\r\n{head}\r\n".encode() + self.body
+        length = (("Content-Length", str(len(self.body))),) if self.body or self.method in {"POST", "PUT"} else ()
+        fields = (("Host", self.authority), *self.fields, *length)
+        return format_head(f"{self.method} {self.path} HTTP/1.1", fields) + self.body
 
     @cached_property
     def as_http2(self) -> list[tuple[str, str]]:
@@ -62,7 +85,7 @@ class HttpRequest:
             (":scheme", "https" if self.secure else "http"),
             (":authority", self.authority),
             (":path", self.path),
-            *self.fields,
+            *((name.lower(), value) for name, value in remove_fields(self.fields, ONLY_HTTP1)),
             *length,
         ]
 
@@ -72,7 +95,7 @@ class HttpRequest:
         secure, host, port, path = parse_url(urljoin(self.origin + self.path, text))
         request = replace(self, secure=secure, host=host, port=port, path=path)
         if request.origin != self.origin:
-            fields = tuple(field for field in self.fields if field[0] not in CREDENTIALS)
+            fields = remove_fields(self.fields, CREDENTIALS)
             request = replace(request, authority=format_authority(secure, host, port), fields=fields)
         if status in TO_GET:
             request = replace(request, method="HEAD" if self.method == "HEAD" else "GET", body=b"")
@@ -86,12 +109,12 @@ def parse_url(url: str) -> tuple[bool, str, int, str]:
     """
     parts = urlsplit(url)
     if parts.scheme not in PORTS:
-        raise ValueError(f"{shorten(url, 100)!r} does not start with http:// or https://")
+        raise ValueError("the URL does not start with http:// or https://")
     if parts.username is not None or parts.password is not None:
         raise ValueError("the URL must not contain credentials")
     host = _parse_host(parts.netloc)
     if not host or len(host.removesuffix(".")) > host_names.MAX_NAME or not host.isprintable() or " " in host:
-        raise ValueError(f"{shorten(url, 100)!r} has no valid host")
+        raise ValueError("the URL has no valid host")
     if parts.port == 0:
         raise ValueError("the URL's port must not be 0")
     path = _remove_dot_segments(parts.path) + (f"?{parts.query}" if parts.query else "")
@@ -130,11 +153,10 @@ def build_request(method: str, url: str, headers: tuple[str, ...], body: str) ->
     if not TOKEN.fullmatch(method):
         raise ValueError(f"{method!r} is not an HTTP method")
     secure, host, port, path = parse_url(url)
-    given = [parse_header(header) for header in headers]
-    named = dict(given)
-    authority = named.get("host") or format_authority(secure, host, port)
-    defaults = [field for field in DEFAULTS.items() if field[0] not in named]
-    fields = (*defaults, *(field for field in given if field[0] != "host"))
+    given = tuple(parse_header(header) for header in headers)
+    authority = find_value(given, "host") or format_authority(secure, host, port)
+    defaults = remove_fields(DEFAULTS, {name.lower() for name, _ in given})
+    fields = (*defaults, *remove_fields(given, {"host"}))
     return HttpRequest(
         method=method,
         secure=secure,

@@ -6,7 +6,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from meshkit.base.protocols.http1 import Headers
-from meshkit.probes.reasons import ProbeFailed
+from meshkit.probes.reasons import UNCHECKED, ProbeFailed
+
+MAX_BYTES = 1 << 20
+"""The size of the largest body that a probe without ``max_bytes`` searches."""
 
 
 class HttpResponse(NamedTuple):
@@ -17,6 +20,7 @@ class HttpResponse(NamedTuple):
     body: bytes
     trailers: Headers
     fields: Sequence[tuple[str, str]] = ()
+    is_cut: bool = False
 
     def list_values(self, name: str) -> list[str]:
         """Return the value of each header with this name."""
@@ -28,16 +32,21 @@ class Body:
 
     __slots__ = ("_keep", "_limit", "kept", "length")
 
-    def __init__(self, limit: int, keep: int) -> None:
+    def __init__(self, limit: int | None, keep: int) -> None:
         self._limit = limit
         self._keep = keep
         self.kept = bytearray()
         self.length = 0
 
+    @property
+    def is_cut(self) -> bool:
+        """Whether the body is longer than its kept part."""
+        return self.length > len(self.kept)
+
     def expect(self, length: int) -> None:
         """Raise ProbeFailed if ``length`` more bytes exceed the limit."""
-        if self.length + length > self._limit:
-            raise ProbeFailed("http_too_large", f"the response has more than {self._limit} bytes")
+        if self._limit is not None and self.length + length > self._limit:
+            raise create_size_failure("the response", self._limit, is_own_limit=False)
 
     def add(self, part: bytes | bytearray) -> None:
         """Add the next part of the body."""
@@ -45,3 +54,11 @@ class Body:
         self.length += len(part)
         if len(self.kept) < self._keep:
             self.kept += part[: self._keep - len(self.kept)]
+
+
+def create_size_failure(what: str, limit: int, *, is_own_limit: bool) -> ProbeFailed:
+    """Return the failure for too many bytes. Only a limit that the user has set makes that the target's failure."""
+    text = f"{what} has more than {limit} bytes"
+    if not is_own_limit:
+        return ProbeFailed("http_too_large", text)
+    return ProbeFailed(UNCHECKED, f"{text}, so meshkit can't check it{'; raise max_bytes' * (limit == MAX_BYTES)}")

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from meshkit.base.model.thresholds import MAX_LOSS
 from meshkit.probes.evaluation import expect
-from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
+from meshkit.probes.reasons import INCONCLUSIVE, OK, REFUSALS
 
 CHANCE = 1e-4
 
@@ -43,4 +43,4 @@ class Tolerance:
     def is_failure(self, reason: str) -> bool:
         """Return whether a result is unexpected. The agent's own faults say nothing about the target."""
         is_expected = reason in REFUSALS if self.expects_refusal else reason == OK
-        return not is_expected and reason not in PROBER_FAULTS
+        return not is_expected and reason not in INCONCLUSIVE

@@ -12,7 +12,7 @@ from meshkit.probes.outages.detector import CALM_S, MAX_SILENCE_S, Detector, Obs
 from meshkit.probes.outages.records import Episode, Kind
 from meshkit.probes.outages.tolerance import Tolerance
 from meshkit.probes.probe import Probe
-from meshkit.probes.reasons import OK, PROBER_FAULTS
+from meshkit.probes.reasons import INCONCLUSIVE, OK
 
 # With 0.1% of loss in each direction and a probe each second, chance meets these rules about once in three months.
 DOWN = Rule("down", probes=2, span_s=1.5)
@@ -76,7 +76,7 @@ class SeriesTracker:
 
     def add(self, probe: Observation) -> None:
         """Add a finished probe. It counts as soon as no earlier probe can still be running."""
-        if probe.reason in PROBER_FAULTS:
+        if probe.reason in INCONCLUSIVE:
             self.unusable = self.unusable or probe
             return
         self.unusable = None

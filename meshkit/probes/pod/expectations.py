@@ -15,7 +15,7 @@ from meshkit.probes.pod.metrics import get_labels
 from meshkit.probes.pod.misses import count_misses
 from meshkit.probes.pod.recent import OUTAGE
 from meshkit.probes.pod.sliding_window import SlidingWindow
-from meshkit.probes.reasons import PROBER_FAULTS, format_one_line
+from meshkit.probes.reasons import INCONCLUSIVE, format_one_line
 from meshkit.probes.series import Series
 
 # Loss and latency need many probes. Other expectations can be met again soon after a repair.
@@ -65,7 +65,7 @@ class SeriesExpectations:
 
     def add(self, summary: Summary) -> None:
         """Add results. Ignore probes that failed because of the agent itself."""
-        reasons = {reason: number for reason, number in summary.reasons.items() if reason not in PROBER_FAULTS}
+        reasons = {reason: number for reason, number in summary.reasons.items() if reason not in INCONCLUSIVE}
         if not reasons:
             return
         usable = replace(summary, reasons=reasons)

@@ -9,6 +9,7 @@ from typing import Any
 
 from meshkit.base.pod.kubernetes import Object
 from meshkit.base.pod.prometheus import Labels
+from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation import slo
 from meshkit.probes.evaluation.expect import HAS_RESULTS
 from meshkit.probes.evaluation.summary import Summary
@@ -104,8 +105,8 @@ class JobSource:
         return jobs
 
     def _read_intervals(self) -> dict[str, float]:
-        data = self._api.find(self._settings.schedule).get("data") or {}
-        return {entry["name"]: float(entry["every_s"]) for entry in json.loads(data.get("wanted.json") or "[]")}
+        wanted = packed_schedule.read(self._api.find(self._settings.schedule), packed_schedule.WANTED, "[]")
+        return {entry["name"]: float(entry["every_s"]) for entry in json.loads(wanted)}
 
     def _read_job(self, name: str, probes: Sequence[Mapping[str, Any]], interval_s: float, now: float) -> Job:
         item = self._api.find(f"{self._settings.results}-job-{name}")

@@ -14,7 +14,7 @@ from meshkit.base.pod.prometheus import Labels, MetricFamily
 from meshkit.probes.evaluation.stats import Sketch, get_value
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.labels import add_labels
-from meshkit.probes.reasons import OK, PROBER_FAULTS, REFUSALS
+from meshkit.probes.reasons import INCONCLUSIVE, OK, REFUSALS, UNCHECKED
 from meshkit.probes.series import Series
 
 BOUNDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.02, 0.04, 0.06, 0.08, 0.1, 0.15, 0.2, 0.3, 0.5, 1.0, 2.5, 10.0)
@@ -87,9 +87,11 @@ class SeriesMetrics:
         if summary.certificate or OK in summary.reasons:
             self.certificate = summary.certificate
         self.duration_s = summary.total.mean or self.duration_s
-        if reasons := summary.reasons.keys() - PROBER_FAULTS:
+        if reasons := summary.reasons.keys() - INCONCLUSIVE:
             self.succeeded = int(any(map(self.is_expected, reasons)))
             self.failing = 0 if self.succeeded else self.failing + sum(summary.reasons[each] for each in reasons)
+        elif UNCHECKED in summary.reasons:
+            self.succeeded = None  # the last result would look current
 
     def is_expected(self, reason: str) -> bool:
         """Return whether a probe's result is the expected one. For some series, a refusal is expected."""

@@ -18,7 +18,7 @@ from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.pod import prometheus
 from meshkit.base.pod.errors import QueryError
 from meshkit.base.pod.log import log_event
-from meshkit.base.pod.server import Page, Server, create_json_page, create_server, create_text_page
+from meshkit.base.pod.server import Page, Server, create_json_page, create_server
 from meshkit.probes.evaluation.summary import merge_summaries
 from meshkit.probes.pod import peer_results, responder
 from meshkit.probes.pod.chunks import get_end
@@ -26,6 +26,7 @@ from meshkit.probes.pod.config import Config
 from meshkit.probes.pod.daemon import AgentDaemon
 from meshkit.probes.pod.periodic_tasks import lower_priority
 from meshkit.probes.pod.recent import COLUMNS
+from meshkit.probes.probe import AGENT_LEVEL
 
 VIEW_FIELDS = ("series", "begin", "width_s", "reasons", "late", "skipped", "fault")
 VIEW_SAMPLES = 3
@@ -96,7 +97,8 @@ class Pages:
 
     def metrics(self, _query: Mapping[str, str]) -> Page:
         """Return the metrics as Prometheus text."""
-        return create_text_page(prometheus.format_metrics(self._agent.get_metrics()))
+        parts = prometheus.format_parts(self._agent.get_metrics())
+        return Page(HTTPStatus.OK, prometheus.CONTENT_TYPE, map(str.encode, parts))
 
     def results(self, query: Mapping[str, str]) -> Page:
         """Return summaries that end after ``since`` (Unix seconds), including the open window.
@@ -176,6 +178,7 @@ class Pages:
             },
             "webhook": self._describe_webhook(),
             "secrets": len(schedule.references),
+            "level": AGENT_LEVEL,
             "last_flush": agent.store.flushed_at,
             "identity_not_after": agent.identity_not_after,
             "unavailable_peers": agent.unavailable_peers,

@@ -20,7 +20,7 @@ from meshkit.probes.evaluation.layers import NETWORK
 from meshkit.probes.pod.recent import COLUMNS, OUTAGE
 from meshkit.probes.pod.request_errors import convert_errors
 from meshkit.probes.probe_report import TargetState, TargetStatus
-from meshkit.probes.reasons import PROBER_FAULTS
+from meshkit.probes.reasons import INCONCLUSIVE
 from meshkit.probes.target_status import Target, create_status
 
 TIMEOUT_S = 5.0
@@ -42,7 +42,7 @@ def read_rows(rows: Iterable[Any]) -> Reached:
     reached = {}
     for row in rows:
         values = dict(zip(COLUMNS, row, strict=True))
-        if values["reason"] not in PROBER_FAULTS:
+        if values["reason"] not in INCONCLUSIVE:
             reached[str(values["to"]), str(values["service"]), str(values["probe"])] = values["failing"] < OUTAGE
     return reached
 

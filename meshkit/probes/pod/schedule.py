@@ -17,6 +17,7 @@ from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.files import formats
 from meshkit.base.pod import gateways
 from meshkit.base.pod.prometheus import Labels
+from meshkit.probes import packed_schedule
 from meshkit.probes.evaluation import expect
 from meshkit.probes.outages.settings import OutageSettings
 from meshkit.probes.pod import gateway_targets
@@ -27,7 +28,6 @@ from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.series import Series
 
 MIN_WINDOW_S = 0.5
-KEY = "probes.json"
 
 
 @dataclass(frozen=True)
@@ -128,7 +128,7 @@ class ScheduleSource:
         try:
             item = self._api.get(self._name)
             formats.SCHEDULE.check_object(item, "ConfigMap")
-            text = item["data"][KEY]
+            text = packed_schedule.read(item, packed_schedule.PROBES)
             if text == self._text:
                 return None
             found = parse(text)

@@ -1,7 +1,7 @@
 """Limit the series and the probes per second of each agent.
 
-A schedule is stored in a ConfigMap of at most 1 MiB, and a probe takes about 0.5 KiB. Each series adds labels to
-Prometheus and a line to every stored time window.
+Each series needs the agent's memory, and adds labels to Prometheus and a line to every stored time window. Each
+CronJob starts pods, and the agent reads its results with a request of its own.
 """
 
 from __future__ import annotations
@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from meshkit.base.config.problem import Problem
-from meshkit.probes.probe_spec import LAYER_PROBES, SERVICE, ProbeSpec
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, SERVICE, ProbeSpec
 
-MAX_SERIES = 1000
+MAX_SERIES = 2500
+MAX_JOBS = 200
 MAX_PER_SECOND = 1000.0
 
 
@@ -24,6 +25,9 @@ def problems(wanted: Sequence[ProbeSpec], datacenters: Sequence[str]) -> Iterato
         if per_second > MAX_PER_SECOND:
             text = f"{per_second:.0f} probes per second from {source}, but at most {MAX_PER_SECOND:.0f} are allowed"
             yield Problem(("probes",), text, "use longer intervals, or select fewer pairs of datacenters")
+    if (jobs := sum(entry.every_s >= CRON_JOB_FROM_S for entry in wanted)) > MAX_JOBS:
+        text = f"{jobs} entries need a CronJob, but at most {MAX_JOBS} are allowed"
+        yield Problem(("probes",), text, "use intervals below 5m, which the agent runs")
 
 
 def calculate_load(wanted: Sequence[ProbeSpec], datacenters: Sequence[str]) -> dict[str, tuple[int, float]]:

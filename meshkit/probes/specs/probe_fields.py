@@ -17,6 +17,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin
 from pydantic import AfterValidator, BeforeValidator, Field, TypeAdapter, WrapValidator, create_model
 from pydantic.fields import FieldInfo
 
+from meshkit.base.config.problem import Where
 from meshkit.base.config.schema_base import Port, SchemaModel, create_validation_error
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.reasons import format_one_line
@@ -34,13 +35,29 @@ MAX_S = 60.0
 
 UNSHOWN = frozenset(
     {"url", "headers", "body", "greeting", "contains", "matches", "roots", "auth", "client", "route", "steps", "checks"}
-)
+) | {"secret"}
 """Fields whose values must not appear in errors."""
+
+TEXT_KEYS = frozenset(
+    {"equals", "contains", "matches", "not_matches", "all_match", "expect_hex", "send", "send_hex", "json"}
+) | {"body", "greeting", "user", "client_id", "database", "service", "key"}
+TEXT_GROUPS = frozenset({"labels", "headers", "parameters", "scopes"})
+"""Keys whose values, or the values below them, are text even if they look like a number or a boolean."""
 
 _LABEL = r"_?[A-Za-z0-9](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
 _HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*\.?", re.ASCII)
 REFERENCE = "a reference: {secret: NAME, key: KEY}, or for one run {file: PATH} or {env: NAME}"
-REFUSAL = "this looks like a secret, which probes must not contain; refer to it in auth, proxy_auth or secret"
+REFUSAL = (
+    "this looks like a secret, which probes must not contain; refer to it in auth or proxy_auth, "
+    "or write ${secret} in its place and add the key secret"
+)
+
+
+def is_text(where: Where) -> bool:
+    """Return whether the value at a place in probes.yaml means exactly what the user has typed."""
+    if where[-1:] == ("expect",):  # an entry has this key too
+        return "steps" in where
+    return not TEXT_KEYS.isdisjoint(where[-1:]) or not TEXT_GROUPS.isdisjoint(where[-2:-1])
 
 
 def check_secrets(value: Any, is_secret: Callable[[str], bool] = is_sent_secret) -> Any:
@@ -85,9 +102,23 @@ def _check_roots(value: str) -> str:
     return value
 
 
-def _check_parameters(value: dict[str, str]) -> dict[str, str]:
-    check_secrets([f"{name}: {text}" for name, text in value.items()])
+def _check_parameters(value: dict[str, Any]) -> dict[str, Any]:
+    if any(isinstance(text, str) and is_sent_secret(f"{name}: {text}") for name, text in value.items()):
+        raise create_validation_error(f"this looks like a secret, which probes must not contain; use {REFERENCE}")
     return value
+
+
+def _list_headers(value: Any) -> Any:
+    """Convert a mapping, as blackbox_exporter has it, to lines."""
+    if _has_texts(value):
+        return [f"{name}: {text}" for name, text in value.items()]
+    if isinstance(value, list):  # without quotes, YAML reads each line as a mapping
+        return [line for each in value for line in (_list_headers(each) if _has_texts(each) else [each])]
+    return value
+
+
+def _has_texts(value: Any) -> bool:
+    return isinstance(value, dict) and all(isinstance(each, str) for each in value.values())
 
 
 def _check_host(value: str) -> str:
@@ -159,14 +190,16 @@ BY_NAME: dict[str, Any] = {
     "key": SecretKey,
     "env": Annotated[str, Field(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", description="the name of a variable, without $")],
     "identity": Annotated[ExpectedText, AfterValidator(_check_identity)],
+    "ttl": Annotated[int, Field(ge=1, le=255, description="a whole number from 1 to 255")],
     "ip": Annotated[Literal[4, 6], Field(description="4 or 6")],
     "source": Annotated[str, AfterValidator(lambda text: str(ip_address(text))), Field(description="an IP address")],
     "tls_versions": Annotated[Texts, BeforeValidator(_list_versions)],
     "scopes": Annotated[list[ExpectedText], Field(max_length=MAX_LIST_LENGTH, description="a list of strings")],
-    "parameters": Annotated[
-        dict[str, ExpectedText],
-        Field(max_length=MAX_LIST_LENGTH, description="a mapping with strings"),
-        AfterValidator(_check_parameters),
+    "parameters": ExpectedText,
+    "headers": Annotated[
+        Texts,
+        BeforeValidator(_list_headers),
+        Field(description=f'at most {MAX_LIST_LENGTH} headers, as in ["Accept: text/html"] or {{Accept: text/html}}'),
     ],
     "roots": Annotated[Roots, AfterValidator(_check_roots)],
     "type": Annotated[
@@ -182,7 +215,7 @@ BY_NAME: dict[str, Any] = {
     "redirects": Annotated[int, Field(ge=0, le=MAX_REDIRECTS, description=f"a whole number from 0 to {MAX_REDIRECTS}")],
     "statuses": Annotated[
         list[Annotated[int, Field(ge=100, le=599)]],
-        Field(min_length=1, max_length=MAX_LIST_LENGTH, description="a list of HTTP status codes from 100 to 599"),
+        Field(max_length=MAX_LIST_LENGTH, description="a list of HTTP status codes from 100 to 599"),
     ],
 }
 """Types of fields by name, for all mechanisms."""
@@ -227,6 +260,10 @@ def _create_model(kind: Any) -> type[SchemaModel]:
 
 def _create_type(name: str, annotation: Any) -> Any:
     """Return the type of a field in the schema. A group of options becomes a mapping with the keys that are set."""
+    if annotation == dict[str, str | SecretReference]:
+        either = _create_type(name, get_args(annotation)[1])
+        limits = Field(max_length=MAX_LIST_LENGTH, description="a mapping with strings or references")
+        return Annotated[dict[str, either], limits, AfterValidator(_check_parameters)]  # type: ignore[valid-type]
     group = target_json.find_group(annotation)
     if group is None:
         return BY_NAME.get(name) or BY_TYPE.get(annotation) or BY_TYPE[get_args(annotation)[0]]

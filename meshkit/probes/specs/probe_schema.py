@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Annotated, Any, ClassVar, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, ValidationError, create_model
@@ -27,7 +28,7 @@ MECHANISMS = tuple(name for name in NAMES if name != "echo")
 """The mechanisms that an entry can use. ``echo`` is only for probes of the mesh layer."""
 
 KINDS = (LAYER_PROBES, SERVICE, *MECHANISMS)
-MAX_ENTRIES = 200
+MAX_ENTRIES = 2500
 MAX_NAMES = 100
 MIN_EVERY_S = 0.1
 MAX_EVERY_S = 86400.0
@@ -173,6 +174,7 @@ def parse(data: Any) -> tuple[Any, list[Problem]]:
         return None, list(problems(error, root, _is_secret))
 
 
+@cache
 def _create_root() -> type[SchemaModel]:
     """Create the schema of the whole document. This imports every mechanism."""
     targets: dict[str, Any] = {}

@@ -14,11 +14,20 @@ _SECRET_NAME = re.compile(rf"(?:{_WORDS})s?(?:[-_]?(?:id|key|value|hash|\d))*$",
 _RELATED_NAME = re.compile(rf"{_WORDS}|private", re.IGNORECASE)
 """Names such as sessionStore or X-Token-Prod. Only a value that looks random is secret."""
 
+_KEY_NAME = re.compile(r"(?:^|[-_. ])(?:key|sig|code|auth|pwd|appid|sid)$", re.IGNORECASE)
+"""Names such as Ocp-Apim-Subscription-Key, which are secret if the value looks random."""
+
+_PUBLIC_NAME = re.compile(r"idempotency|websocket|cache|partition|routing|public", re.IGNORECASE)
+
 _STATE = re.compile(r"|[01]|true|false|null|none|yes|no|on|off|up|down|ok|healthy|valid|(?:en|dis)abled", re.IGNORECASE)
 _KEY_OR_LOGIN = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY|[a-z0-9]://[^/?#\s]*@", re.IGNORECASE)
 _SCHEME = re.compile(r"\b(bearer|basic)\s+([\w.~+/-]+)", re.IGNORECASE)
-_FIELD = re.compile(r"""[\s{\["']*+([\w .-]++)["']?\s*:(?!//)[\s"']*([^"',}\n]*)""")
-_PARAMETER = re.compile(r"[?&;]([^=?&;#]*)=([^&;#]*)")
+_FIELD = re.compile(r"""[\s{\["']*+([\w .-]++)["']?\s*:(?!//)[\s"']*((?:\$\{secret\}|[^"',}\n])*)""")
+_INNER_FIELD = re.compile(r"""["'<]([\w.-]++)(?:["']\s*+:\s*+["']|>)([^"'<\n]*)""")
+"""A string in JSON, or an element of XML."""
+_TOKEN_IN_PATH = re.compile(r"/bot\d+:[\w-]{8}|/services/T\w+/B\w+/\w{12}|/api/webhooks/\d+/[\w-]{12}")
+"""The URLs of Telegram's bots, and of the webhooks of Slack and Discord."""
+_PARAMETER = re.compile(r"(?:[?&;]|^(?=[\w.-]++=))([^=?&;#]*)=([^&;#]*)")
 _RANDOM = re.compile(r"(?=[\w.~+/%-]*\d)(?=[\w.~+/%-]*[a-z])[\w.~+/%-]{12}|[\w.~+/%-]{24}", re.IGNORECASE)
 _LOGIN_COMMAND = re.compile(
     r"^(?:PASS|\S+ LOGIN \S+|AUTH(?! (?:TLS|SSL|LOGIN|PLAIN)\r?$)) \S", re.IGNORECASE | re.MULTILINE
@@ -34,8 +43,11 @@ def is_spoken_secret(text: str) -> bool:
 
 def is_sent_secret(text: str) -> bool:
     """Return whether a URL, header or body contains a credential."""
-    named = any(_SECRET_NAME.search(name) and not _STATE.fullmatch(value) for name, value in _find_pairs(text))
-    return named or is_expected_secret(text)
+    if cookies := re.fullmatch(r"cookie\s*:((?:[^=;]+=[^;]*(?:;|$))+)\s*", text, re.IGNORECASE):
+        pairs = _find_pairs(f";{cookies[1]}")
+        return any(_is_secret_pair(name, value) or _RANDOM.search(value) for name, value in pairs)
+    named = any(_is_secret_pair(name, value) for name, value in _find_pairs(text))
+    return named or bool(_TOKEN_IN_PATH.search(text)) or is_expected_secret(text)
 
 
 def is_expected_secret(text: str) -> bool:
@@ -47,10 +59,18 @@ def is_expected_secret(text: str) -> bool:
     )
 
 
+def _is_secret_pair(name: str, value: str) -> bool:
+    if "${secret}" in value:
+        return False
+    if _SECRET_NAME.search(name):
+        return not _STATE.fullmatch(value)
+    return bool(_KEY_NAME.search(name) and _RANDOM.search(value) and not _PUBLIC_NAME.search(name))
+
+
 def _find_pairs(text: str) -> list[tuple[str, str]]:
-    """Return the names and values of a leading ``name: value`` and of all parameters."""
+    """Return the names and values of a leading ``name: value``, of fields in JSON or XML, and of all parameters."""
     field = _FIELD.match(text)
-    pairs = [*([field.groups()] if field else []), *_PARAMETER.findall(text)]
+    pairs = [*([field.groups()] if field else []), *_INNER_FIELD.findall(text), *_PARAMETER.findall(text)]
     return [(name.strip(), value.strip()) for name, value in pairs]
 
 

@@ -16,7 +16,10 @@ from meshkit.base.config.duration import format_duration
 from meshkit.base.config.problem import Problem, Where, create_usage_error
 from meshkit.base.config.wording import describe_unknown, format_value
 from meshkit.base.errors import UsageError
+from meshkit.base.files.inputs import MIB
+from meshkit.base.yaml.loader import Limits
 from meshkit.probes.evaluation.layers import LAYERS
+from meshkit.probes.mechanisms.request import PLACEHOLDER
 from meshkit.probes.probe import DEFAULT_TIMEOUT_S, create_target
 from meshkit.probes.probe_spec import (
     CRON_INTERVALS_S,
@@ -35,6 +38,7 @@ DEFAULT = ProbeSpec(LAYER_PROBES)
 """The default schedule: all layers between all datacenters every 10 s."""
 
 MIN_PATH_S = 30.0
+LIMITS = Limits(size=8 * MIB, values=500_000, expanded=16 * MIB)
 
 WITHOUT_CERTIFICATE = frozenset({"tcp", "udp", "icmp", "path", "dns", "mysql"})
 _FOR_CERTIFICATES = "use a tls probe, which also supports starttls"
@@ -54,7 +58,7 @@ def load(
 
     ``notify`` receives each deprecated key and its replacement.
     """
-    name, read = file.read(path, _EXAMPLE)
+    name, read = file.read(path, _EXAMPLE, is_text=probe_fields.is_text, limits=LIMITS)
     rename_probe_keys(read.data, read.lines, notify)
     refusals = _expand_entries(read.data, expand)
     wanted, problems = _validate(read.data, datacenters, scheduled=True)
@@ -76,6 +80,11 @@ def from_arguments(
     if problems:
         raise create_usage_error("arguments", problems, _format_problem, hint)
     return wanted[0]
+
+
+def find_problems(entries: Sequence[Mapping[str, Any]]) -> list[Problem]:
+    """Return the problems of a schedule whose entries name no datacenters."""
+    return _validate({"probes": list(entries)}, ("each cluster",), scheduled=True)[1]
 
 
 def _expand_entries(data: Any, expand: Expand) -> list[Problem]:
@@ -170,6 +179,8 @@ def _create_spec(entry: Any) -> ProbeSpec:
     elif kind != LAYER_PROBES:
         target = probe_fields.get_values(getattr(entry, kind))
         create_target(kind, target)
+        if kind == "http" and "secret" not in target and PLACEHOLDER in target["url"]:
+            raise ValueError(f"{PLACEHOLDER} needs the key secret with a reference")
     return ProbeSpec(
         name=entry.name,
         kind=kind,

@@ -16,6 +16,7 @@ from meshkit.base.config.wording import describe_unknown
 from meshkit.base.errors import UsageError
 from meshkit.base.yaml.loader import YamlError
 from meshkit.probes import mechanisms, target_json
+from meshkit.probes.specs import probe_fields
 
 HELP = "meshkit probe run --help"
 REFERENCE = re.compile(r"\{\s*(?:file|env|secret|key):\s")
@@ -78,7 +79,9 @@ def _convert(key: str, value: str, annotation: Any) -> Any:
 def _read_yaml(key: str, value: str) -> Any:
     hint = "write {KEY: VALUE, KEY: VALUE}, and put values with brackets, commas or backslashes in single quotes"
     try:
-        read = document.read(value.encode(errors="replace"))
+        read = document.read(
+            value.encode(errors="replace"), is_text=lambda where: probe_fields.is_text((*key.split("."), *where))
+        )
     except YamlError:
         raise UsageError(f"--target {key}: the value is not valid YAML", hint) from None
     if read.problems:

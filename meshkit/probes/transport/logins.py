@@ -25,7 +25,7 @@ class Login:
             raise ValueError("expected both user and password")
         if isinstance(self.user, str) and ":" in self.user:
             raise ValueError("user must not contain a colon; refer to the password with the key password")
-        names = {parse_header(f"{name}:")[0] for name in self.headers}
+        names = {parse_header(f"{name}:")[0].lower() for name in self.headers}
         if "host" in names or names != set(map(str.lower, self.headers)):
             raise ValueError("expected only names as the keys of headers, and not Host")
         methods = self._list_methods() + sorted(names & {"authorization", "proxy-authorization"})
@@ -39,7 +39,7 @@ class Login:
 
     def create_fields(self, secrets: SecretValues, record: Sample, header: str) -> Fields:
         """Return the headers. ``header`` is the one for the password or the token."""
-        fields = [(name.lower(), secrets.get_line(record, each).strip()) for name, each in self.headers.items()]
+        fields = [(name, secrets.get_line(record, each).strip()) for name, each in self.headers.items()]
         if self.bearer:
             fields.append((header, f"Bearer {secrets.get_line(record, self.bearer).strip()}"))
         if self.password:

@@ -1,7 +1,7 @@
-r"""Run the functions of ``searches`` in other processes, so that no pattern delays other probes.
+"""Run the functions of ``searches`` in other processes, so that no check delays other probes.
 
-Python's expressions backtrack and hold the interpreter's lock, so even ``\s+$`` could block all threads for minutes.
-Quick, slow and endless searches have one worker each, which starts on first use. A check's last search chooses it.
+There is one worker each for quick searches, slow ones, slow ones that backtrack, and those that have exceeded their
+limit. A check's last search chooses the worker, which starts on first use.
 """
 
 from __future__ import annotations
@@ -10,18 +10,26 @@ import marshal
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from time import monotonic
+from typing import Any, Protocol, TypeVar
 
-from meshkit.probes.reasons import ProbeFailed
+from meshkit.probes.reasons import UNCHECKED, ProbeFailed
+from meshkit.probes.transport import patterns
 from meshkit.probes.transport.loop import Expired, Wait, wait_until
+from meshkit.probes.transport.pauses import Pause
 
 QUICK_S = 0.01
-MAX_CPU_S = 0.1
-"""The limits are CPU time, so that a busy machine doesn't fail probes."""
+MAX_CPU_S = 0.5
+MORE_PER_BYTE_S = 1e-6
+"""The limits are CPU time, so that a busy machine doesn't fail probes. Ordinary searches need a tenth of them."""
+
+FIRST_PAUSE_S = 10.0
+"""The time without searches after a check has exceeded its limit."""
 
 ROOT = Path(__file__).parents[3]
 """Directory or archive that contains the program."""
@@ -30,7 +38,7 @@ _START = """\
 import sys
 sys.path.append(sys.argv[1])
 from meshkit.probes.transport import searches
-searches.serve(float(sys.argv[2]))
+searches.serve()
 """
 
 T = TypeVar("T")
@@ -49,8 +57,8 @@ def wait_for_result(future: Future[T]) -> Generator[Wait, Any, T]:
 class _Worker:
     """A process, and the thread that talks to it. The process ends with its stdin, even if the parent is killed."""
 
-    def __init__(self, limit_s: float) -> None:
-        self._argv = [sys.executable, "-I", "-S", "-c", _START, str(ROOT), str(limit_s)]
+    def __init__(self) -> None:
+        self._argv = [sys.executable, "-I", "-S", "-c", _START, str(ROOT)]
         self._thread = ThreadPoolExecutor(1, "search")
         self._process: Any = None
 
@@ -87,36 +95,75 @@ class _Worker:
                 self._process.kill()
 
 
+class Check(Protocol):
+    """A check or a step."""
+
+    @property
+    def patterns(self) -> Iterable[str]:
+        """The regular expressions."""
+
+
+@dataclass
+class _History:
+    """What earlier searches have shown about a check. Keeping the check keeps its ID unique."""
+
+    check: Check
+    worker: _Worker
+    pause: Pause = field(default_factory=lambda: Pause(FIRST_PAUSE_S))
+
+
 class SearchWorkers:
     """The workers of one loop."""
 
     def __init__(self) -> None:
-        self._quick = _Worker(QUICK_S)
-        self._slow = _Worker(MAX_CPU_S)
-        self._endless = _Worker(MAX_CPU_S)
-        self._chosen: dict[int, _Worker] = {}
+        self._quick = _Worker()
+        self._slow = _Worker()
+        self._backtracking = _Worker()
+        self._endless = _Worker()
+        self._histories: dict[int, _History] = {}
 
     def close(self) -> None:
         """End the threads and the processes."""
-        for worker in (self._quick, self._slow, self._endless):
+        for worker in (self._quick, self._slow, self._backtracking, self._endless):
             worker.close()
 
-    def run(self, check: object, reason: str, function: Callable[..., T], *arguments: Any) -> Generator[Wait, Any, T]:
-        """Return the result of a function of ``searches``. Fail with ``reason`` if it takes too long."""
-        request = marshal.dumps((function.__name__, arguments))
-        worker = self._chosen.get(id(check), self._quick)
+    def run(self, check: Check, function: Callable[..., T], *arguments: Any) -> Generator[Wait, Any, T]:
+        """Return the result of a function of ``searches``. Fail with the reason ``unchecked`` if it takes too long."""
+        history = self._histories.get(id(check)) or self._histories.setdefault(id(check), _History(check, self._quick))
         try:
-            answer = yield from worker.call(request)
-            if answer is None and worker is self._quick:
-                self._chosen[id(check)] = self._slow
-                answer = yield from self._slow.call(request)
+            answer = yield from self._search(history, function.__name__, arguments)
         except Expired:
-            raise ProbeFailed(reason, "the probe's timeout ended the search in the answer") from None
+            raise ProbeFailed(UNCHECKED, "the probe's timeout ended the search in the answer; raise timeout") from None
         except ChildProcessError as error:
-            raise ProbeFailed(reason, str(error)) from None
+            raise ProbeFailed(UNCHECKED, str(error)) from None
         if answer is None:
-            self._chosen[id(check)] = self._endless
-            raise ProbeFailed(reason, f"the search for matches took more than {MAX_CPU_S:g} s; simplify the expression")
-        self._chosen[id(check)] = self._quick if answer[0] < QUICK_S / 2 else self._slow
+            advice = "lookarounds and references to groups" if _needs_backtracking(check) else "large counts"
+            raise ProbeFailed(UNCHECKED, f"the search in the answer took too long; avoid {advice} in expressions")
         result: T = answer[1]
         return result
+
+    def _search(self, history: _History, name: str, arguments: tuple[Any, ...]) -> Generator[Wait, Any, Answer]:
+        if monotonic() < history.pause.until:
+            return None
+        slow = self._backtracking if _needs_backtracking(history.check) else self._slow
+        request = marshal.dumps((QUICK_S, name, arguments))
+        answer = None
+        if history.worker is self._quick:
+            answer = yield from self._quick.call(request)
+        if answer is None:
+            if history.worker is self._quick:
+                history.worker = slow
+            limit_s = MAX_CPU_S + MORE_PER_BYTE_S * len(request)
+            answer = yield from history.worker.call(marshal.dumps((limit_s, name, arguments)))
+        if answer is None:
+            history.worker = self._endless
+            if monotonic() >= history.pause.until:
+                history.pause.extend(monotonic())
+        else:
+            history.worker = self._quick if answer[0] < QUICK_S / 2 else slow
+            history.pause.reset()
+        return answer
+
+
+def _needs_backtracking(check: Check) -> bool:
+    return any(map(patterns.needs_backtracking, check.patterns))

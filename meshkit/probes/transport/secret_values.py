@@ -7,7 +7,7 @@ Its parent sends the values on stdin.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from time import monotonic
 from typing import Any, TypedDict
@@ -16,8 +16,11 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, Unr
 from meshkit.probes.reasons import NO_CREDENTIALS, SPARED, ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference, check_consent
+from meshkit.probes.transport.pauses import Pause
 
 RETRY_S = 2.0
+TOKEN_PAUSE_S = 2.0
+"""The first pause between requests for a token, after a failure or a refused token."""
 
 
 class Reading(TypedDict, total=False):
@@ -40,10 +43,13 @@ class Token:
     value: str = ""
     expires_at: float = 0.0
     renew_at: float = 0.0
-    client_secret: str = ""
+    login: dict[str, str] = field(default_factory=dict)
     requested_at: float = 0.0
     is_requested: bool = False
     error: str = ""
+    is_refused: bool = False
+    """Whether a target has refused the token."""
+    pause: Pause = field(default_factory=lambda: Pause(TOKEN_PAUSE_S))
 
 
 class SecretValues:
@@ -72,8 +78,9 @@ class SecretValues:
 
 
 def parse_line(reference: SecretReference, value: str) -> str:
-    """Return a value without its last line break. Raise ProbeFailed if it could end a header or a command."""
-    line = value.rstrip("\r\n")
+    """Return a value without blank lines at its end. Raise ProbeFailed if it could end a header or a command."""
+    first, _, rest = value.partition("\n")
+    line = "" if rest.strip() else first.rstrip("\r")
     if not line or not line.isprintable():
         raise ProbeFailed(NO_CREDENTIALS, format_one_line(f"{reference} is not one line of printable text"))
     return line

@@ -96,8 +96,8 @@ def test_wrong_quotes_have_a_hint(tmp_path: Path, line: str, hint: str) -> None:
 
 
 def test_error_counts_too_many_probes(tmp_path: Path) -> None:
-    (tmp_path / "probes.yaml").write_text("probes:\n" + "".join(f"- {{name: p{n}, service: a}}\n" for n in range(201)))
-    with pytest.raises(UsageError, match=r"1 to 200 entries.*but the list has 201 entries"):
+    (tmp_path / "probes.yaml").write_text("probes:\n" + "".join(f"- {{name: p{n}, service: a}}\n" for n in range(2501)))
+    with pytest.raises(UsageError, match=r"1 to 2500 entries.*but the list has 2501 entries"):
         probes.load(tmp_path / "probes.yaml", ["aks", "eks"])
 
 

@@ -86,6 +86,29 @@ def test_schedule_needs_secret_label_and_current_agent(mesh, monkeypatch):
     credentials.check_schedule(context, ScheduleSpec([create_entry("shop")]), context.clusters)
 
 
+def test_recent_options_and_large_schedule_need_current_agent(mesh, monkeypatch):
+    context = mesh.context()
+    monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0})
+    entry = ProbeSpec(
+        "a", "http", target={"url": "http://a", "checks": [{"json": "errors", "exists": False}]}, sources=("aks",)
+    )
+    with pytest.raises(UsageError, match="too old for exists"):
+        credentials.check_schedule(context, ScheduleSpec([entry]), context.clusters)
+    with pytest.raises(UsageError, match="too old for a schedule of this size"):
+        mesh_schedules.deploy_schedule(context, create_large_schedule())
+
+    monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0, "level": 1})
+    mesh_schedules.deploy_schedule(context, create_large_schedule())
+    assert "packed" in mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
+    assert len(schedules.read_values(context, context.get_cluster("aks"))["probes"]) == 2000
+    assert schedules.read_schedules(context)["aks"].wanted == create_large_schedule().entries
+
+
+def create_large_schedule():
+    urls = {f"shop-{number}": f"https://shop-{number}.example/health" for number in range(2000)}
+    return ScheduleSpec(tuple(ProbeSpec(name, "http", ("aks",), target={"url": url}) for name, url in urls.items()))
+
+
 def test_agent_and_jobs_may_read_only_their_secrets(mesh):
     entries = (create_entry("often"), create_entry("hourly", 3600.0))
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec(entries))

@@ -10,9 +10,13 @@ from urllib.parse import parse_qsl
 
 import pytest
 
+from meshkit.probes.engine import Engine
 from meshkit.probes.mechanisms import auth
+from meshkit.probes.probe import Probe, create_target
+from meshkit.probes.transport import login_guard
 from probes import http2_server, responders
 from probes.authority import Authority, server_context
+from probes.once import SERIES
 from probes.sites import redirect, reply, serve_site
 
 CANARY = "zq7"
@@ -152,7 +156,7 @@ def test_server_can_require_login_in_form(prober):
     [reply(500, f'{{"error": "{CANARY}"}}'), reply(200, "[1]"), reply(200, '{"access_token": "a\\nb"}'), redirect("/")],
 )
 def test_failed_token_request_is_not_repeated_at_once(prober, monkeypatch, answer):
-    monkeypatch.setattr(auth, "PAUSE_S", 1000)
+    monkeypatch.setattr(auth, "monotonic", lambda: 1e9)
     with serve_site(answer) as server:
         samples = [prober.run("http", url=server.url, auth=oauth(server)) for _ in range(3)]
     assert ({each.reason for each in samples}, len(server.requests)) == ({"oauth_failed"}, 1)
@@ -185,3 +189,74 @@ def test_tls_probe_notices_refused_certificate(prober, tmp_path, monkeypatch):
     monkeypatch.setattr("meshkit.probes.mechanisms.tls.ALERT_S", 10.0)
     with responders.tls(server_context(ca.leaf(), tmp_path, clients=ca.root), responders.stay) as port:
         assert prober.run("tls", host="127.0.0.1", port=port, roots=ca.root, client=CLIENT).reason == "tls_alert"
+
+
+def test_secret_in_url_and_header_stays_with_origin_and_out_of_results(prober):
+    with serve_site(reply(500)) as other, serve_site(redirect(other.url)) as site:
+        url = site.url + "/bot${secret}/me?key=${secret}"
+        sample = prober.run("http", url=url, headers=["X-Key: Key ${secret}"], secret=SECRET)
+    assert (site.requests[0].path, site.requests[0].headers["X-Key"]) == (
+        f"/bot{CANARY}/me?key={CANARY}",
+        f"Key {CANARY}",
+    )
+    assert (other.requests[0].headers["X-Key"], sample.reason, CANARY in repr(sample)) == (None, "http_status", False)
+
+
+def test_blank_lines_after_token_are_ignored(prober):
+    prober.set_secrets(SECRET=f"{CANARY}\r\n  \n")
+    with serve_site(reply()) as site:
+        prober.run("http", url=site.url, auth={"bearer": SECRET})
+    assert list_tokens(site) == [CANARY]
+
+
+def test_token_server_has_its_own_tls_options_and_secret_parameters(prober, tmp_path):
+    ca = Authority()
+    leaf = ca.leaf()
+    prober.set_secrets(SECRET=CANARY, CERT=leaf.certificate, KEY=leaf.key)
+    context = server_context(Authority("other").leaf(["other.test"]), tmp_path, clients=ca.root)
+    grant = {"grant_type": "password", "username": "a", "password": SECRET}
+    with serve_site(issue(), context) as server, serve_site(reply()) as site:
+        assert prober.run("http", url=site.url, auth=oauth(server, verify="none", client=CLIENT, parameters=grant)).ok
+    assert dict(parse_qsl(server.requests[0].body.decode())) == grant | {"password": CANARY}
+
+
+@pytest.mark.parametrize(("token_status", "most"), [(200, 40), (401, 70)])
+def test_day_of_refusals_takes_few_tokens(prober, monkeypatch, token_status, most):
+    issuer = issue(expires_in=86400) if token_status == 200 else reply(401)
+    with serve_site(issuer) as server, serve_site(reply(401)) as site:
+        for now in range(0, 86400, 120):
+            monkeypatch.setattr(auth, "monotonic", lambda now=now: 1e9 + now)
+            assert not prober.run("http", url=site.url, auth=oauth(server)).ok
+    assert 24 <= len(server.requests) <= most
+
+
+def repeat(prober, site, count, on_sample=lambda _: None):
+    samples = []
+
+    def add(_, sample):
+        samples.append(sample)
+        on_sample(len(samples))
+
+    target = create_target("http", {"url": site.url, "auth": {"user": "a", "password": SECRET}})
+    Engine(prober.resources, add).run([Probe("id", SERIES, target, 0.001, 30.0)], count=count)
+    return samples
+
+
+def test_run_stops_after_refused_password(prober):
+    prober.resources.servers.may_repeat = False
+    with serve_site(reply(401)) as site:
+        (sample,) = repeat(prober, site, 20)
+    assert (len(site.requests), "could lock the account" in sample.detail) == (1, True)
+
+
+def test_schedule_repeats_refused_password_only_after_pause_or_change(prober, monkeypatch):
+    def advance(number):
+        if number == 5:
+            monkeypatch.setattr(login_guard, "monotonic", lambda: auth.monotonic() + 61)
+        elif number == 10:
+            prober.set_secrets(SECRET="right")
+
+    with serve_site(lambda got: reply(200 if got.headers["Authorization"] == basic("a:right") else 401)) as site:
+        samples = repeat(prober, site, 12, advance)
+    assert [each.reason for each in samples] == ["http_status"] * 10 + ["ok"] * 2
+    assert (len(site.requests), samples[9].detail.endswith("waits 2 min, or for a new secret")) == (4, True)

@@ -1,15 +1,21 @@
 """Test checks of HTTP responses and DNS records, also across redirects and with retries."""
 
+import json
 import time
 from datetime import timedelta
 
 import pytest
 
+from meshkit.probes import target_status
 from meshkit.probes.engine import Engine
 from meshkit.probes.evaluation import expect
 from meshkit.probes.evaluation.summary import Summary, merge_summaries
+from meshkit.probes.mechanisms.conversation import Step
+from meshkit.probes.pod.metrics import SeriesMetrics
 from meshkit.probes.probe import Probe, create_target, parse_probe
 from meshkit.probes.sample import Sample
+from meshkit.probes.specs import probes
+from meshkit.probes.specs.target_options import parse_target
 from meshkit.probes.transport import search_workers, searches
 from meshkit.probes.transport.probe_resources import ProbeResources
 from probes import responders
@@ -20,15 +26,17 @@ from probes.sites import redirect, reply, serve_site
 
 DOCUMENT = '{"up": true, "n": 5.0, "a.b": "grün", "parts": [{"state": "up", "x": 1}, {"state": "down"}], "none": []}'
 PAGES = {"/": reply(302, "oops", "Location: /b", "Set-Cookie: a=1"), "/b": reply(200, DOCUMENT, "Via: a", "Via: b")}
+IN_REDIRECT = " in a redirect with status 302"
+ONLY_LAST = "; to check only the final response, add hop: last"
 CHECKS = [
     ({"matches": "grün", "not_matches": "error"}, ""),
     ({"matches": "oops"}, "the body does not match 'oops'"),
-    ({"not_matches": "oops"}, "the body matches 'oops'"),
+    ({"not_matches": "oops"}, f"the body matches 'oops'{IN_REDIRECT}{ONLY_LAST}"),
     ({"not_matches": "oops", "hop": "last"}, ""),
-    ({"header": "Set-Cookie", "not_matches": ""}, "the header Set-Cookie matches ''"),
+    ({"header": "Set-Cookie", "not_matches": ""}, f"the header Set-Cookie matches ''{IN_REDIRECT}{ONLY_LAST}"),
     ({"header": "location", "equals": "/b", "hop": "first"}, ""),
     ({"header": "via", "matches": "b"}, ""),
-    ({"header": "via", "matches": "b", "hop": "all"}, "the header via is missing"),
+    ({"header": "via", "matches": "b", "hop": "all"}, f"the header via is missing{IN_REDIRECT}"),
     ({"header": "via", "all_match": "a"}, "the header via does not match 'a', received 'b'"),
     ({"json": "up", "equals": "true"}, ""),
     ({"json": "n", "equals": "5", "above": 0, "below": 5.5}, ""),
@@ -37,8 +45,22 @@ CHECKS = [
     ({"json": "parts.0.state", "equals": "up"}, ""),
     ({"json": "parts.*.state", "equals": "up"}, "the JSON value parts.*.state is not 'up', received 'down'"),
     ({"json": "parts.*.x", "equals": "1"}, "the JSON value parts.*.x is missing"),
-    ({"json": "none.*", "not_matches": "down"}, "the JSON value none.* is missing"),
-    ({"json": "up", "equals": "true", "hop": "first"}, "the JSON value up is missing, because the body is not JSON"),
+    ({"json": "none.*.level", "not_matches": "down"}, ""),
+    ({"json": "none.*", "equals": "up"}, "the JSON value none.* is missing"),
+    ({"json": "renamed.*", "not_matches": "down"}, "the JSON value renamed.* is missing"),
+    ({"json": "parts.*.renamed", "not_matches": "down"}, "the JSON value parts.*.renamed is missing"),
+    ({"json": "parts.*.x", "matches": "1"}, ""),
+    ({"json": "parts.*.x", "equals": "1", "optional": True}, ""),
+    ({"json": "errors", "exists": False}, ""),
+    ({"json": "parts.*.x", "exists": False}, "the JSON value parts.*.x exists, received '1'"),
+    ({"json": "parts.*.x", "exists": True}, "the JSON value parts.*.x is missing"),
+    ({"header": "Age", "exists": True}, "the header Age is missing"),
+    ({"header": "Age", "matches": "1", "optional": True}, ""),
+    ({"header": "Via", "matches": "c", "optional": True}, "the header Via does not match 'c', received 'a'"),
+    (
+        {"json": "up", "equals": "true", "hop": "first"},
+        f"the JSON value up is missing, because the body is not JSON{IN_REDIRECT}",
+    ),
     ({"https": False}, ""),
     ({"https": True}, "the URL does not use HTTPS"),
 ]
@@ -108,25 +130,89 @@ def test_expected_refusal_is_not_retried(prober):
     assert (sample.reason, sample.earlier_s) == ("refused", 0)
 
 
-@pytest.mark.parametrize(("pattern", "body"), [("(a+)+$", "a" * 60 + "b"), (r"\s+$", " " * 900_000 + "b")], ids=len)
-def test_endless_search_fails_and_next_one_works(prober, pattern, body):
+ENDLESS = r"^(a+)+\1$"
+ITEMS = json.dumps({"status": "up", "items": [{"id": 1, "ok": True}] * 35_000})
+
+
+@pytest.mark.parametrize(
+    ("check", "body"),
+    [
+        ({"not_matches": ".*error.*"}, "<p>fine</p>" * 90_000),
+        ({"not_matches": "p.*fine.*error"}, "error" + "<p>fine</p>" * 90_000),
+        ({"not_matches": "(a+)+$"}, "a" * 60 + "b"),
+        ({"not_matches": r"\s+$"}, " " * 900_000 + "b"),
+        ({"json": "items.*.ok", "equals": "true"}, ITEMS),
+    ],
+    ids=lambda each: str(each)[:40],
+)
+def test_ordinary_check_works_on_large_body(prober, check, body):
     with serve_site(reply(200, body)) as site:
-        assert "simplify the expression" in prober.run("http", url=site.url, matches=pattern).detail
+        assert prober.run("http", url=site.url, checks=[check], timeout_s=60).ok
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ({}, "ok"),
+        ({"matches": "a"}, "unchecked"),
+        ({"matches": "a", "max_bytes": 3 << 20}, "ok"),
+        ({"max_bytes": 1 << 20}, "http_too_large"),
+    ],
+)
+def test_only_limit_of_user_fails_large_body(prober, options, reason):
+    with serve_site(reply(200, "a" * (2 << 20))) as site:
+        assert prober.run("http", url=site.url, timeout_s=60, **options).reason == reason
+
+
+def test_endless_search_is_unknown_and_next_one_works(prober):
+    with serve_site(reply(200, "a" * 60 + "b")) as site:
+        sample = prober.run("http", url=site.url, matches=ENDLESS, timeout_s=60)
         assert prober.run("http", url=site.url, matches="b").ok
+    assert (sample.reason, "avoid lookarounds" in sample.detail) == ("unchecked", True)
+    assert target_status.evaluate([summarize(sample)], ()) == ()
+    metrics = SeriesMetrics(SERIES)
+    metrics.add(summarize(Sample()))
+    metrics.add(summarize(sample))
+    assert (metrics.succeeded, metrics.failing) == (None, 0)
 
 
-def test_endless_search_delays_no_other_search(monkeypatch):
+def test_endless_searches_delay_no_other_search(monkeypatch):
     monkeypatch.setattr(search_workers, "MAX_CPU_S", 1000.0)
-    monkeypatch.setattr(search_workers, "QUICK_S", 0.05)
     resources = ProbeResources()
     samples = []
-    endless = resources.searches.run(1, "http_body", searches.find_line, "(a+)+$", b"a" * 60 + b"b")
-    resources.loop.spawn_background(endless, Sample(), time.monotonic() + 1000, samples.append)
-    with serve_site(reply(200, "b")) as site:
-        probe = Probe("id", SERIES, create_target("http", {"url": site.url, "matches": "b"}), 0.1, 60.0)
-        Engine(resources, lambda _, sample: samples.append(sample)).run([probe], stop=lambda: len(samples) >= 6)
+    for _ in range(20):
+        endless = resources.searches.run(Step(expect=ENDLESS), searches.find_line, ENDLESS, b"a" * 60 + b"b")
+        resources.loop.spawn_background(endless, Sample(), time.monotonic() + 1000, samples.append)
+    with serve_site(reply(200, ITEMS)) as site:
+        target = create_target("http", {"url": site.url, "checks": [{"json": "items.*.ok", "matches": "t.*e"}]})
+        probe = Probe("id", SERIES, target, 0.5, 60.0)
+        Engine(resources, lambda _, sample: samples.append(sample)).run([probe], stop=lambda: len(samples) >= 4)
     resources.close()
     assert {each.reason for each in samples} == {"ok"}
+
+
+@pytest.mark.parametrize(
+    ("typed", "equal", "different"),
+    [
+        ("1.10", ['"1.10"', "1.1"], ['"1.1"']),
+        ("2.0", ['"2.0"', "2", "2.0"], ['"2"']),
+        ("'2.0'", ["2.0"], ["true"]),
+        ("010", ['"010"'], ["8"]),
+        ("no", ['"no"', "false"], ['"false"']),
+        ("True", ["true"], ["1"]),
+        ("null", ["null"], ["0"]),
+        ("12345678901234567890", ["12345678901234567890"], ["12345678901234567891"]),
+    ],
+)
+def test_equals_compares_what_user_typed(prober, tmp_path, typed, equal, different):
+    check = f"{{json: v, equals: {typed}}}"
+    file = tmp_path / "probes.yaml"
+    file.write_text(f"probes: [{{name: a, http: {{url: 'http://a', checks: [{check}]}}}}]")
+    checks = probes.load(file, ["aks"]).entries[0].target["checks"]
+    assert parse_target("http", [f"checks={check}"]) == {"checks": checks}
+    for value in (*equal, *different):
+        with serve_site(reply(200, f'{{"v": {value}}}')) as site:
+            assert prober.run("http", url=site.url, checks=checks).ok == (value in equal), value
 
 
 @pytest.mark.parametrize(

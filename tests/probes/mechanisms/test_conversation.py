@@ -33,7 +33,7 @@ def converse(prober, mechanism, script, **options):
         ([b"a\n"], [{"expect": "a"}, {"expect": "a"}], "closed: expected 'a', received nothing"),
         ([b"a\n-ERR\r\n"], [{"expect": "OK"}], "reply_unexpected: expected 'OK', received '-ERR'"),
         ([b"N", responders.stay], [{"expect_hex": "53"}], "reply_unexpected: expected '53', received 'N'"),
-        ([bytes(2 << 20)], [{"expect": "a"}], "reply_unexpected: the target sent more than 1048576 bytes"),
+        ([bytes(2 << 20)], [{"expect": "a"}], "unchecked: the target sent more than 1048576 bytes"),
         (
             ["AUTH zq7\n", b"wrong: zq7\n"],
             [{"send": "AUTH ${secret}\n", "secret": {"env": "A"}}, {"expect": "OK"}],

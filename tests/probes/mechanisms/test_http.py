@@ -63,14 +63,14 @@ def test_request_contains_target_values() -> None:
         assert observe(target).ok
     lines = seen[0].split(b"\r\n")
     assert lines[0] == b"POST /a%20b?c=d HTTP/1.1"
-    assert {b"host: web.example", b"x-trace: 1", b"user-agent: other", b"content-length: 5"} <= set(lines)
+    assert {b"Host: web.example", b"X-Trace: 1", b"User-Agent: other", b"Content-Length: 5"} <= set(lines)
     assert seen[0].endswith(b"\r\n\r\n12345")
 
 
 def test_connect_host_replaces_address_of_url() -> None:
     with responders.tcp(_return_request) as port:
         target = HttpTarget(
-            "http://web.invalid/", connect_host="127.0.0.1", connect_port=port, contains="host: web.invalid"
+            "http://web.invalid/", connect_host="127.0.0.1", connect_port=port, contains="Host: web.invalid"
         )
         assert observe(target).ok
 

@@ -15,7 +15,7 @@ from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.pod.outages.ledger import Ledger
 from meshkit.probes.pod.outages.messages import Sender
 from meshkit.probes.pod.outages.storage import Ongoing
-from meshkit.probes.probe import Probe
+from meshkit.probes.probe import Probe, group_labels
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.series import Series
 
@@ -79,7 +79,8 @@ class Simulation:
                 self.ledgers[series.source].recorder.add(series, probe)
             for name, ledger in self.ledgers.items():
                 ledger.recorder.set_expectations(self.states)
-                self.past += ledger.update(self.webhook, Sender(name, "mesh", "--federation mesh")).as_json()
+                sender = Sender(name, "mesh", "--federation mesh", group_labels(self.probes))
+                self.past += ledger.update(self.webhook, sender).as_json()
         return self
 
     def restart(self, after_s):

@@ -199,3 +199,13 @@ def test_message_and_outage_outlast_killed_agent_and_failing_receiver(hook, tmp_
 
 def read_waiting(kubernetes):
     return read_results(kubernetes.maps["mesh-probe-results-ongoing-0"], check_line).summaries[0]["notifier"]["waiting"]
+
+
+@pytest.mark.parametrize(("form", "teams"), [("alertmanager", ["billing", "shop"]), ("slack", ["billing"])])
+def test_each_team_gets_its_own_alert(form, teams):
+    entries = [replace(target(name), labels=(("team", name),)) for name in ("billing", "shop")]
+    run = Simulation(entries, Fault(20, 100), Fault(20, 900, names=("shop",)))
+    run.webhook = replace(WEBHOOK, format=form)
+    assert sorted(each.labels["team"] for each in run.run(90).messages) == teams
+    assert [each.labels["team"] for each in run.run(800).messages if each.ended] == teams[:-1]
+    assert sorted(each.labels["team"] for each in run.run(1500).messages if each.ended) == teams

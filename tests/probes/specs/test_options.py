@@ -36,6 +36,13 @@ OAUTH = f"auth: {{oauth2: {{token_url: 'http://a', client_id: a, client_secret: 
         (HTTP % f"auth: {{headers: {{X-Key: {CANARY}}}}}", "X-Key: expected a reference"),
         (HTTP % OAUTH % f"parameters: {{password: {CANARY}}}", "looks like a secret"),
         (HTTP % f"route: {{proxy: 'http://a:{CANARY}@b'}}", "looks like a secret"),
+        (HTTP % f"headers: [Authorization Token {CANARY}]", "does not have the form"),
+        (HTTP % f"headers: {{Ocp-Apim-Subscription-Key: made-up-{CANARY}}}", "write ${secret} in its place"),
+        (HTTP % f"secret: {REF}", "secret needs ${secret}"),
+        (HTTP % f"secret: {CANARY}", "expected a reference"),
+        ("http: {url: 'http://a/${secret}'}", "needs the key secret"),
+        (HTTP % "checks: [{exists: true}]", "exists needs the key header or json"),
+        (r'layers: all, labels: {team: "a\tb"}', "control character U+0009"),
         (HTTP % "route: {proxy: 'socks5://b'}", "proxy must be environment or a URL"),
         (HTTP % "route: {ip: ip4}", "expected 4 or 6"),
         (HTTP % "route: {ip: 6, source: 10.0.0.1}", "not an IPv6 address"),
@@ -73,7 +80,7 @@ def test_invalid_option_has_clear_error(tmp_path, entry, text):
 def test_dots_yaml_and_python_give_same_fields():
     fields = {
         "auth": {"user": "a", "password": {"file": "/p"}, "headers": {"X-Key": {"env": "K"}}},
-        "checks": [{"matches": r"\d{2}ü"}, {"json": "a", "equals": True}],
+        "checks": [{"matches": r"\d{2}ü"}, {"json": "a", "equals": "true"}],
         "route": {"ip": 4},
         "statuses": [200, 204],
         "roots": {"file": "/ca"},
@@ -96,3 +103,12 @@ def test_invalid_target_does_not_show_value(text):
 def test_repeated_conditions_all_apply():
     parsed = parse_target("http", ["contains=a", "contains=b.c", "matches=d", "matches=e+"])
     assert parsed == {"contains": "a", "matches": "d", "checks": [{"matches": r"b\.c"}, {"matches": "e+"}]}
+
+
+def test_usual_spellings_of_other_tools_are_accepted(tmp_path):
+    file = tmp_path / "probes.yaml"
+    fields = "statuses: [], headers: {Accept: a, X-Version: 1.10, Cookie: lang=en}, contains: 404"
+    file.write_text(f"probes:\n- {{name: a, {HTTP % fields}, labels: {{tier: 1, team: 'a\xa0👩\u200d💻'}}}}\n")
+    (entry,) = probes.load(file, ["aks"]).entries
+    assert entry.target["headers"] == ["Accept: a", "X-Version: 1.10", "Cookie: lang=en"]
+    assert (entry.target["contains"], entry.labels["tier"]) == ("404", "1")

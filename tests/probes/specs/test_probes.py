@@ -142,7 +142,7 @@ WRONG = {
     ),
     "a URL without a host": (
         HTTP.replace("https://a/", "https:///a"),
-        "3: probes.0.http: 'https:///a' has no valid host",
+        "3: probes.0.http: the URL has no valid host",
     ),
     "an unknown verification": (
         ENTRY + "    tls: {host: a, port: 1, verify: maybe}\n",
@@ -221,8 +221,8 @@ WRONG = {
         TCP + "    expect: certificate>33%\n",
         "4: probes.0.expect: tcp probes don't receive a certificate",
     ),
-    "an empty list": ("probes: []\n", "1: probes: expected a list of 1 to 200 entries"),
-    "no list": ("probes:\n", "1: probes: expected a list of 1 to 200 entries, each with a name and what to probe"),
+    "an empty list": ("probes: []\n", "1: probes: expected a list of 1 to 2500 entries"),
+    "no list": ("probes:\n", "1: probes: expected a list of 1 to 2500 entries, each with a name and what to probe"),
     "a list at the top": ("- name: x\n", "1: expected the key probes with a list, not a list"),
     "a text at the top": ("hello\n", '1: expected the key probes with a list, not "hello"'),
     "an entry that is a text": (
@@ -230,20 +230,20 @@ WRONG = {
         '1: probes.0: expected a mapping with a name and what to probe, not "x"',
     ),
     "a huge list": (
-        "probes:\n" + "".join(f"- {{name: a{n}, layers: all}}\n" for n in range(201)),
+        "probes:\n" + "".join(f"- {{name: a{n}, layers: all}}\n" for n in range(MAX_ENTRIES + 1)),
         "1: probes: expected",
     ),
     "a key given twice": (TCP + "    name: y\n", "4: probes.0.name: duplicate key, first used in line 2"),
     "a tab": (TCP + "\tevery: 1s\n", "4: YAML does not allow tabs here"),
     "a second document": (TCP + "---\n" + TCP, "5: the file contains more than one document"),
-    "aliases that unfold without end": (BOMB, "more than 100000 keys and values, including aliases"),
+    "aliases that unfold without end": (BOMB, "more than 500000 keys and values, including aliases"),
     "an alias of itself": ("probes: &x [*x]\n", "contains the alias"),
     "a tag": (TCP + "    every: !secret b\n", "4: the value has an unknown type"),
     "a null byte": (TCP + "\x00", "a character that YAML does not allow"),
     "no UTF-8": (TCP.encode() + b"\xff\xfe", "not in UTF-8 or UTF-16"),
     "empty": (b"", "the file is empty"),
     "only comments": (b"# nothing\n", "the file is empty"),
-    "too large": (b"#" * 2_000_000, "larger than 1 MiB"),
+    "too large": (b"#" * 9_000_000, "larger than 8 MiB"),
 }
 
 

@@ -14,7 +14,6 @@ from meshkit.base.model.deletions import Deletion
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.deploy import helm_releases
-from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.intention_owners import SCHEDULE, Owner
 from meshkit.mesh.consul.names import SERVER_API
 from meshkit.mesh.federation.config_entries import temporary_intentions
@@ -82,7 +81,7 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
     """Make a datacenter's scheduled requests to its Consul servers trust these CA certificates."""
     if agent_reader.read_schedule_map(context, dc) is None:
         return
-    found = deepcopy(dict(context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)))
+    found = schedules.read_values(context, dc)
     probes = [probe for part in (found, *found.get("jobs", ())) for probe in part.get("probes", ())]
     requests = [probe["target"] for probe in probes if probe["target"].get("connect_host") == SERVER_API]
     for target in requests:
@@ -92,7 +91,7 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
             "nodes"
         ):  # an older program can't read the configuration that this chart writes
             found["archive"] = probe_agent.ensure_archive(context, dc)
-        helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, found))
+        helm_releases.install(context, task, dc, schedules.wrap_values(found))
 
 
 def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | None:
@@ -104,8 +103,8 @@ def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | No
     has_old_program = FOLLOWS_GATEWAYS not in (get_value(found, "metadata.annotations") or {})
     if found is None or (dc.has_keeper and not has_old_program):
         return None
-    installed = context.helm(dc.name).values(SCHEDULE_RELEASE, dc.namespace)
-    values = deepcopy(dict(installed))
+    installed = schedules.read_values(context, dc)
+    values = deepcopy(installed)
     parts = (values.get("nodes") or {}, *values.get("jobs", ()))
     if not dc.has_keeper:
         _set_addresses(context, _list_gateway_probes(values, *parts))
@@ -135,7 +134,7 @@ def follow_gateways(context: Context, task: str, dc: Datacenter) -> None:
         context.observe(Note(text, dc.name))
         return
     values["archive"] = probe_agent.ensure_archive(context, dc)
-    helm_releases.install(context, task, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, values))
+    helm_releases.install(context, task, dc, schedules.wrap_values(values))
 
 
 def remove_schedule(context: Context) -> bool:

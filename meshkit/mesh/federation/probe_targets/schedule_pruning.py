@@ -11,7 +11,6 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
 from meshkit.base.model.federation import Datacenter
 from meshkit.deploy import helm_releases
-from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.intention_owners import SCHEDULE
 from meshkit.mesh.consul.values import upstream_ports
 from meshkit.mesh.federation.config_entries import temporary_intentions
@@ -56,8 +55,8 @@ def _prune_cluster(context: Context, dc: Datacenter, removed: Collection[str]) -
     if agent_reader.read_schedule_map(context, dc) is None:
         return set()
     helm = context.helm(dc.name)
-    installed = helm.values(SCHEDULE_RELEASE, dc.namespace)
-    values = deepcopy(dict(installed))
+    installed = schedules.read_values(context, dc)
+    values = deepcopy(installed)
     try:
         dropped = _drop_probes(values, removed)
         _set_ports(values, {other.name: port for other, port in upstream_ports(context.federation, dc).items()})
@@ -68,7 +67,7 @@ def _prune_cluster(context: Context, dc: Datacenter, removed: Collection[str]) -
     if values != installed or is_interrupted:
         if values.get("jobs") or values.get("nodes"):  # an older program can't read what this chart writes
             values["archive"] = probe_agent.ensure_archive(context, dc)
-        helm_releases.install(context, schedules.TASK, dc, ReleaseSpec(SCHEDULE_RELEASE, schedules.CHART, values))
+        helm_releases.install(context, schedules.TASK, dc, schedules.wrap_values(values))
     return dropped
 
 

@@ -78,6 +78,8 @@ class Ledger:
         if webhook is None:
             self.notifier.close_all(outages, sender, now)
         else:
+            if webhook.format == "alertmanager":
+                outages = [part for each in outages for part in sender.split(each)]
             for outage in outages:
                 if is_settled(outage, now) and (webhook.warnings or outage.severity == "critical"):
                     self.notifier.announce(outage, sender, now)

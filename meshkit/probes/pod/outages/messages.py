@@ -15,6 +15,7 @@ from meshkit.base.redaction.messages import redact, shorten
 from meshkit.probes.evaluation.layers import LAYERS
 from meshkit.probes.outages import texts
 from meshkit.probes.outages.outage import Outage
+from meshkit.probes.outages.records import Episode
 from meshkit.probes.series import Series
 
 MAX_SLACK_TEXT = 3000
@@ -90,6 +91,17 @@ class Sender:
     federation: str
     selection: str
     labels: Mapping[Series, Labels] = field(default_factory=dict)
+
+    def split(self, outage: Outage) -> list[Outage]:
+        """Return one part of an outage for each set of labels, because receivers route alerts by their labels."""
+        parts: dict[Labels, list[Episode]] = {}
+        for episode in outage.episodes:
+            parts.setdefault(self.labels.get(episode.series, ()), []).append(episode)
+        sides: dict[Labels, list[Episode]] = {labels: [] for labels in parts}
+        for episode in outage.side_episodes:
+            labels = self.labels.get(episode.series, ())
+            (sides[labels] if labels in sides else parts.setdefault(labels, [])).append(episode)
+        return [replace(outage, episodes=own, side_episodes=sides.get(labels, ())) for labels, own in parts.items()]
 
     def create_first(self, outage: Outage, now: float) -> Message:
         """Return the message for the start of an outage."""

@@ -8,6 +8,7 @@ from dataclasses import replace
 from time import time
 
 from meshkit.base.errors import MeshkitError
+from meshkit.probes import packed_schedule
 from meshkit.probes.pod import config, schedule
 from meshkit.probes.pod.config_maps import ConfigMapClient
 from meshkit.probes.pod.outages.receiver import Receiver
@@ -29,7 +30,9 @@ def run(settings: config.Config) -> int:
 
 def _send(settings: config.Config) -> None:
     api = ConfigMapClient(settings.kubernetes)
-    outages = schedule.parse(api.get(settings.kubernetes.schedule)["data"][schedule.KEY]).outages
+    outages = schedule.parse(
+        packed_schedule.read(api.get(settings.kubernetes.schedule), packed_schedule.PROBES)
+    ).outages
     if outages.webhook is None:
         raise MeshkitError("the schedule has no webhook")
     receiver = Receiver.parse(outages.webhook, api.read_secret(outages.webhook.url.secret))

@@ -1,0 +1,85 @@
+"""Import generated modules, run blackbox_exporter and meshkit against the same servers, and compare the verdicts."""
+
+from collections import Counter
+from contextlib import ExitStack, closing
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+import yaml
+from bench import probers
+from datapath.mesh import reserve_port
+from datapath.programs import HOST, serve
+from probes.blackbox_pairs import SECRET, Pairs
+
+from meshkit import Fleet
+from meshkit.probes.engine import Engine
+from meshkit.probes.specs import probes
+from meshkit.probes.transport.probe_resources import ProbeResources
+
+
+def import_pairs(pairs, folder):
+    """Return the import and the entries of its probes.yaml. The label pair names each entry's module."""
+    modules = {name: pair.module | {"timeout": "20s"} for name, pair in pairs.items()}
+    groups = [{"targets": [pair.target], "labels": {"pair": name}} for name, pair in pairs.items()]
+    rules = [
+        {"source_labels": ["__address__"], "target_label": "__param_target"},
+        {"source_labels": ["pair"], "target_label": "__param_module"},
+    ]
+    job = {"job_name": "a", "metrics_path": "/probe", "scrape_timeout": "30s", "static_configs": groups}
+    (folder / "blackbox.yml").write_text(yaml.safe_dump({"modules": modules}))
+    (folder / "prometheus.yml").write_text(yaml.safe_dump({"scrape_configs": [job | {"relabel_configs": rules}]}))
+    result = Fleet().import_probes(folder / "blackbox.yml", folder / "prometheus.yml", secrets=folder / "secrets")
+    (folder / "probes.yaml").write_text(result.text)
+    return result, probes.load(folder / "probes.yaml", ["aks"]).entries
+
+
+def ask_blackbox(pairs, folder):
+    port = reserve_port()
+    options = (f"--config.file={folder}/blackbox.yml", f"--web.listen-address={HOST}:{port}", "--log.level=error")
+    with serve(port, probers.build("blackbox_exporter"), *options, "--log.prober=error"):
+        queries = {name: urlencode({"module": name, "target": pair.target}) for name, pair in pairs.items()}
+        url = f"http://{HOST}:{port}/probe"
+        return {name: "probe_success 1\n" in probers.read(f"{url}?{query}") for name, query in queries.items()}
+
+
+def ask_meshkit(result, entries):
+    samples = {}
+    with closing(ProbeResources()) as resources:
+        resources.secrets.readings = {
+            f"key {key.name} of Secret {key.secret}": {"value": Path(key.path).read_text()} for key in result.secrets
+        }
+        engine = Engine(resources, lambda probe, sample: samples.update({dict(probe.labels)["pair"]: sample}))
+        for entry in entries:
+            resources.servers.clear()  # or meshkit would spare the server that greets like SSH
+            engine.run([entry.create_probe(entry.get_series("aks"), entry.create_target())], count=1)
+    return samples
+
+
+@pytest.mark.parametrize("seeds", [range(300), pytest.param(range(300, 2000), marks=pytest.mark.long)], ids=len)
+def test_verdicts_agree_unless_import_has_reported_difference(tmp_path, seeds):
+    with ExitStack() as stack:
+        made = Pairs(tmp_path, stack)
+        for seed in seeds:
+            made.add(seed)
+        result, entries = import_pairs(made.found, tmp_path)
+        expected = ask_blackbox(made.found, tmp_path)
+        samples = ask_meshkit(result, entries)
+    assert (result.omissions, samples.keys()) == ((), expected.keys())
+    assert SECRET not in f"{result} {samples}"
+
+    reported = {(each.key.split(".")[1], each.text) for each in result.differences}
+    counts = Counter()
+    unexplained = []
+    for name, pair in made.found.items():
+        excuses = sorted(text for text in pair.excuses if (name, text) in reported)
+        if samples[name].ok == expected[name]:
+            counts["both pass" if expected[name] else "both fail"] += 1
+        elif excuses:
+            counts[f"only {'blackbox_exporter' if expected[name] else 'meshkit'} passes: {excuses[0]}"] += 1
+        else:
+            unexplained.append(f"{name}: {samples[name].reason} {samples[name].detail}: {pair}"[:2000])
+    lines = [f"{number:5} {text}" for text, number in counts.most_common()]
+    print(*lines, *unexplained, sep="\n")  # noqa: T201 - docs/reference/tested.md has these counts
+    assert not unexplained
+    assert min(counts["both pass"], counts["both fail"]) > len(seeds) / 4

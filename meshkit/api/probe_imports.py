@@ -1,0 +1,27 @@
+"""Import the configuration of blackbox_exporter, and save its inline credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from meshkit.base.files.private_folder import PrivateFolder
+from meshkit.mesh.federation.gitops.files import check_secrets_folder
+from meshkit.probes.blackbox import conversion
+from meshkit.probes.blackbox.conversion import ProbeImport
+
+
+def import_probes(paths: Sequence[Path | str], secrets: Path | None = None) -> ProbeImport:
+    """Return the probes.yaml for the files. With ``secrets``, write each inline credential to a file in that folder."""
+    if secrets is None:
+        return conversion.convert(paths)
+    check_secrets_folder(secrets, None)
+    result = conversion.convert(paths)
+    folder = PrivateFolder(secrets)
+    for key in result.secrets:
+        if not key.path:
+            folder.write(key.name, key.value.encode())
+    return replace(
+        result, secrets=tuple(replace(key, path=key.path or str(secrets / key.name)) for key in result.secrets)
+    )

@@ -1,0 +1,153 @@
+"""Combine modules and targets into a probes.yaml."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from meshkit.base.config.wording import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml.text import Shared, dump_shared
+from meshkit.probes.blackbox import entries, modules, sections, targets
+from meshkit.probes.blackbox.connections import Options, drop_empty
+from meshkit.probes.blackbox.entries import Entry
+from meshkit.probes.blackbox.modules import Module
+from meshkit.probes.blackbox.secret_keys import SecretKey, SecretKeys
+from meshkit.probes.blackbox.sections import EXAMPLE, Remark, Remarks, Section
+from meshkit.probes.blackbox.targets import Target
+from meshkit.probes.probe_spec import CRON_JOB_FROM_S
+from meshkit.probes.specs import probe_budget, probes
+
+HEADER = """\
+# Imported from blackbox_exporter. In metrics, the label service has an entry's name, which replaces instance.
+# Labels that meshkit or Prometheus sets, such as job, have the prefix target_.
+"""
+EXPECTED = "a blackbox.yml with modules, a prometheus.yml with scrape_configs, or an object of the kind Probe"
+
+
+@dataclass(frozen=True)
+class ProbeImport:
+    """The result of an import. ``text`` is the probes.yaml, or empty without any ``entries``.
+
+    ``omissions`` are missing in it, and ``differences`` work differently in some cases. ``secrets`` are the keys to
+    which it refers.
+    """
+
+    text: str
+    entries: int
+    omissions: tuple[Remark, ...]
+    differences: tuple[Remark, ...]
+    secrets: tuple[SecretKey, ...]
+
+
+def convert(paths: Sequence[Path | str]) -> ProbeImport:
+    """Import the files, in any order. Raise UsageError if one is unreadable, or if modules or targets are missing."""
+    remarks = Remarks()
+    given, found = _read_files(paths, remarks)
+    keys = SecretKeys()
+    used = {target.module for target in found}
+    converted = {name: modules.convert(section, keys) for name, section in given.items() if name in used}
+    for name in given.keys() - used:
+        given[name].note("the module is not imported, because no target uses it")
+    may_use_job = sum(target.interval_s > CRON_JOB_FROM_S for target in found) <= probe_budget.MAX_JOBS
+    made = []
+    for target in found:
+        if target.module not in given:
+            target.section.omit(
+                f"not imported: {target.module}: {describe_unknown(target.module, list(given), 'module')}"
+            )
+        elif module := converted[target.module]:
+            made += _create_entry(target, module, keys, may_use_job=may_use_job)
+    for each in made[probe_budget.MAX_SERIES :]:
+        each.target.section.omit(f"not imported: a schedule has at most {probe_budget.MAX_SERIES} entries")
+    del made[probe_budget.MAX_SERIES :]
+    text = _format(made, is_incomplete=bool(remarks.omissions)) if made else ""
+    secrets = tuple(key for key in keys.found.values() if key.name in text)
+    return ProbeImport(text, len(made), tuple(sorted(remarks.omissions)), tuple(sorted(remarks.differences)), secrets)
+
+
+def _read_files(paths: Sequence[Path | str], remarks: Remarks) -> tuple[dict[str, Section], list[Target]]:
+    """Return the modules by name, and the targets."""
+    given: dict[str, Section] = {}
+    found: list[Target] = []
+    for root in (each for path in dict.fromkeys(paths) for each in _list_documents(path, remarks)):
+        for name, section in root["modules"].list_pairs():
+            if name in given:
+                section.omit(f"not imported: {given[name].file}:{given[name].line} has a module with the same name")
+            given.setdefault(name, section)
+        if root["modules"]:
+            root.omit_unread()
+        is_probe = root["kind"].get_text() == "Probe"
+        found += targets.list_of_probe(root) if is_probe else targets.list_scraped(root, root["global"])
+    if not given:
+        raise UsageError(
+            "the files contain no modules", "add blackbox.yml: meshkit probe import blackbox.yml prometheus.yml"
+        )
+    if not found and not remarks.omissions:
+        hint = (
+            "add a file whose jobs have metrics_path: /probe, as in: meshkit probe import blackbox.yml prometheus.yml"
+        )
+        raise UsageError("the files contain no targets of blackbox_exporter", hint)
+    return given, found
+
+
+def _list_documents(path: Path | str, remarks: Remarks) -> Iterator[Section]:
+    """Yield the documents of a file, and the items of a Kubernetes List. Raise UsageError if none is of any use."""
+    documents = [each for each in sections.read(path, remarks) if each.is_mapping]
+    roots = [item for each in documents for item in (each["items"].list_items() if each["items"] else [each])]
+    keys = ("modules", "scrape_configs", "scrape_config_files")
+    useful = [each for each in roots if any(each[key] for key in keys) or each["kind"].get_text() == "Probe"]
+    if not useful:
+        is_config_map = any(each["kind"].get_text() == "ConfigMap" for each in roots)
+        hint = "extract the file from the ConfigMap: kubectl get configmap NAME -o jsonpath='{.data.*}'"
+        raise UsageError(f"{path}: expected {EXPECTED}", hint if is_config_map else EXAMPLE)
+    for each in roots:
+        if each not in useful:
+            each.omit(f"not imported: expected {EXPECTED}")
+    yield from useful
+
+
+def _create_entry(target: Target, module: Module, keys: SecretKeys, *, may_use_job: bool) -> list[Entry]:
+    """Return a target's entry, or no entry if it isn't valid in a schedule."""
+    try:
+        fields = module.create_fields(target, keys)
+    except ValueError:
+        target.section.omit(f"not imported: expected an address for the prober of {target.module}, such as host:443")
+        return []
+    settings = entries.convert_times(target, module, may_use_job=may_use_job)
+    settings |= drop_empty({"labels": entries.convert_labels(target)})
+    problems = probes.find_problems([{"name": "entry", module.mechanism: fields, **settings}])
+    for problem in problems:
+        text = f"{'.'.join(problem.where[2:])}: {problem.text}"
+        target.section.omit(f"not imported with the module in {module.section.file}:{module.section.line}: {text}")
+    return [] if problems else [Entry(target, module, fields, settings)]
+
+
+def _format(made: Sequence[Entry], *, is_incomplete: bool) -> str:
+    """Return the file. Entries share the options of their module through an anchor."""
+    uses = Counter(_get_sharing_key(each) for each in made)
+    shared: dict[tuple[str, ...], Shared] = {}
+    listed = []
+    for entry, name in zip(made, entries.choose_names(made), strict=True):
+        fields: dict[str | Shared, object] = {**entry.fields}  # type: ignore[dict-item]
+        key = _get_sharing_key(entry)
+        if uses[key] > 1 and (common := _get_common(entry)):
+            anchor = re.sub(r"[^\w-]", "_", entry.target.module, flags=re.ASCII)
+            if any(each.anchor == anchor for each in shared.values()):
+                anchor = f"{anchor}-{len(shared) + 1}"
+            fields = {field: value for field, value in fields.items() if field not in common}
+            fields[shared.setdefault(key, Shared(anchor, common))] = None
+        listed.append({"name": name, entry.module.mechanism: fields, **entry.settings})
+    warning = "# This file is incomplete. The import has listed what is missing.\n" if is_incomplete else ""
+    return HEADER + warning + dump_shared({"probes": listed})
+
+
+def _get_common(entry: Entry) -> Options:
+    return {key: value for key, value in entry.module.options.items() if entry.fields.get(key) == value}
+
+
+def _get_sharing_key(entry: Entry) -> tuple[str, ...]:
+    return entry.target.module, *_get_common(entry)

@@ -1,0 +1,213 @@
+"""Read the files of blackbox_exporter and Prometheus, and collect what an import can't carry over.
+
+A section remembers which of its keys were read, so that no option is dropped silently. Text stays as it is typed, as
+in Go. No remark quotes a value, because it can be a secret.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import yaml
+
+from meshkit.base.config import file
+from meshkit.base.config.wording import describe_unknown
+from meshkit.base.errors import UsageError
+from meshkit.base.yaml import loader, scalars
+from meshkit.probes.reasons import format_one_line
+from meshkit.probes.specs.probes import LIMITS
+
+EXAMPLE = "show examples: meshkit probe import --help"
+NULLS = frozenset({"", "~", "null", "Null", "NULL"})
+FLAGS = dict.fromkeys(("true", "yes", "on", "y"), True) | dict.fromkeys(("false", "no", "off", "n"), False)
+UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+_DURATION = re.compile(rf"(\d{{1,9}}(?:\.\d{{0,9}})?|\.\d{{1,9}})({'|'.join(UNITS_S)})", re.ASCII)
+
+
+@dataclass(frozen=True, order=True)
+class Remark:
+    """Something that an import has left out or changed. ``key`` has the keys that lead to it."""
+
+    file: str
+    line: int
+    key: str
+    text: str
+
+    def __str__(self) -> str:
+        """Return the remark with its place."""
+        return format_one_line(f"{self.file}:{self.line}: {self.key}{': ' * bool(self.key)}{self.text}", 1000)
+
+
+@dataclass
+class Remarks:
+    """``omissions`` are missing in the schedule. ``differences`` are in it, but work differently in some cases."""
+
+    omissions: set[Remark] = field(default_factory=set)
+    differences: set[Remark] = field(default_factory=set)
+
+
+class Section:
+    """A value in a file, or the absence of one. A value of the wrong type counts as absent, and as an omission."""
+
+    def __init__(self, remarks: Remarks, name: str, node: yaml.Node | None, key: str = "", line: int = 1) -> None:
+        self._remarks = remarks
+        is_null = node is not None and node.tag == scalars.PLAIN and node.value in NULLS
+        self._node = None if is_null else node
+        self._children: dict[str, Section] | None = None
+        self._read: set[str] = set()
+        self.file = name
+        self.key = key
+        self.line = line
+
+    def __bool__(self) -> bool:
+        """Return whether the value exists and isn't empty."""
+        return self._node is not None and bool(self._node.value)
+
+    def __getitem__(self, key: str) -> Section:
+        """Return the value of a key, which now counts as read."""
+        self._read.add(key)
+        return self._get_children().get(key, self._create(None, key, self.line))
+
+    @property
+    def is_mapping(self) -> bool:
+        """Whether the value has keys."""
+        return isinstance(self._node, yaml.MappingNode)
+
+    def omit(self, text: str) -> None:
+        """Report that the schedule lacks this value."""
+        self._remarks.omissions.add(Remark(self.file, self.line, self.key, text))
+
+    def note(self, text: str) -> None:
+        """Report that this value works differently in some cases."""
+        self._remarks.differences.add(Remark(self.file, self.line, self.key, text))
+
+    def ignore(self, *keys: str) -> None:
+        """Mark keys as read that have no effect on verdicts or labels."""
+        self._read.update(keys)
+
+    def omit_unread(self) -> None:
+        """Report each key that has a value and was not read."""
+        for key, child in self._get_children().items():
+            if child and key not in self._read:
+                child.omit(f"not imported: {describe_unknown(key, sorted(self._read))}")
+
+    def read_file(self, path: Path) -> list[Section]:
+        """Return the documents of a file to which this value refers."""
+        try:
+            return read(path, self._remarks)
+        except UsageError as error:
+            self.omit(error.text)
+            return []
+
+    def list_keys(self) -> list[str]:
+        """Return the keys, which don't count as read yet."""
+        return list(self._get_children())
+
+    def list_pairs(self) -> list[tuple[str, Section]]:
+        """Return all keys and their values."""
+        return [(key, self[key]) for key in self._get_children()]
+
+    def list_items(self) -> list[Section]:
+        """Return the items of a list."""
+        if not isinstance(self._node, yaml.SequenceNode):
+            self._refuse("a list")
+            return []
+        return [self._create(node, str(place), loader.get_line(node)) for place, node in enumerate(self._node.value)]
+
+    def list_texts(self) -> list[str]:
+        """Return the items of a list as text."""
+        return [each.get_text() for each in self.list_items()]
+
+    def get_bytes(self) -> bytes:
+        """Return a text or a value with the tag ``!!binary``."""
+        if not isinstance(self._node, yaml.ScalarNode):
+            self._refuse("text")
+            return b""
+        if self._node.tag != f"{scalars.TAG}binary":
+            return str(self._node.value).encode(errors="replace")
+        try:
+            return base64.b64decode(self._node.value)
+        except ValueError:
+            self._refuse("Base64")
+            return b""
+
+    def get_text(self, default: str = "") -> str:
+        """Return a text as it is typed."""
+        return default if self._node is None else self.get_bytes().decode(errors="replace")
+
+    def get_flag(self, *, default: bool = False) -> bool:
+        """Return a boolean."""
+        text = self.get_text().lower()
+        if text and text not in FLAGS:
+            self._refuse("true or false")
+        return FLAGS.get(text, default)
+
+    def get_number(self) -> int:
+        """Return a whole number, or 0."""
+        text = self.get_text()
+        if re.fullmatch("[0-9]{1,18}", text):
+            return int(text)
+        if text:
+            self._refuse("a whole number")
+        return 0
+
+    def get_seconds(self) -> float:
+        """Return a duration, or 0."""
+        seconds = parse_duration(self.get_text() or "0")
+        if seconds is None:
+            self._refuse("a duration such as 5s")
+        return seconds or 0.0
+
+    def _refuse(self, expected: str) -> None:
+        if self._node is not None:
+            self.omit(f"not imported: expected {expected}")
+
+    def _create(self, node: yaml.Node | None, key: str, line: int) -> Section:
+        return Section(self._remarks, self.file, node, f"{self.key}.{key}" if self.key else key, line)
+
+    def _get_children(self) -> dict[str, Section]:
+        if self._children is None:
+            self._children = {}
+            if self._node is None or not self.is_mapping:
+                self._refuse("a mapping")
+            else:
+                self._children.update(self._find_children(self._node))
+        return self._children
+
+    def _find_children(self, node: yaml.Node) -> Iterator[tuple[str, Section]]:
+        """Yield the merged keys, and then the mapping's own keys, which take precedence."""
+        own: dict[str, Section] = {}
+        for key, value in node.value:
+            try:
+                if loader.is_merge(key):
+                    for merged in loader.list_merged(value):
+                        yield from self._find_children(merged)
+                    continue
+                loader.convert_key(key)
+            except loader.YamlError as error:
+                raise UsageError(error.locate(self.file), error.hint) from None
+            if key.value in own:
+                own[key.value].omit(f"not imported: line {loader.get_line(key)} has the same key")
+            own[key.value] = self._create(value, key.value, loader.get_line(key))
+        yield from own.items()
+
+
+def read(path: Path | str, remarks: Remarks) -> list[Section]:
+    """Return the documents of a file, or of standard input for ``-``. Raise UsageError unless the file is YAML."""
+    name, content = file.read_bytes(path, EXAMPLE, LIMITS)
+    try:
+        roots = list(loader.compose(content, LIMITS))
+    except loader.YamlError as error:
+        raise UsageError(error.locate(name), hint=error.hint or EXAMPLE) from None
+    return [each for root in roots if (each := Section(remarks, name, root, line=loader.get_line(root)))]
+
+
+def parse_duration(text: str) -> float | None:
+    """Return the seconds of a duration of Go or Prometheus, or None if it is invalid."""
+    if text != "0" and (not text or _DURATION.sub("", text)):
+        return None
+    return round(sum(float(number) * UNITS_S[unit] for number, unit in _DURATION.findall(text)), 6)
