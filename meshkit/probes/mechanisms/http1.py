@@ -34,6 +34,8 @@ def exchange(
         what = record.quote(quote_start(error.data, 40)) if error.data else error.text
         raise ProbeFailed("http_garbage", format_one_line(f"invalid HTTP/1.1 response: {what}")) from error
     record.leave()
+    if head.headers.get("connection") != "close":  # the server waits for the next request
+        yield from stream.end_sending()
     return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields, body.is_cut)
 
 

@@ -16,15 +16,12 @@ USER_AGENT = ("User-Agent", "meshkit-probe")
 DEFAULTS = (USER_AGENT, ("Accept", "*/*"))
 
 LOGINS = frozenset({"proxy-authorization", "authorization"})
-"""Headers that curl sends directly after Host, if it has created them."""
+"""Headers that curl sends directly after Host. A redirect must not pass them to another origin."""
 
 ONLY_HTTP1 = frozenset({"connection", "keep-alive", "proxy-connection"})
 """Headers that HTTP/2 forbids (RFC 9113, 8.2.2)."""
 
 PLACEHOLDER = "${secret}"
-
-CREDENTIALS = frozenset({"authorization", "cookie", "proxy-authorization"})
-"""Headers that a redirect must not pass to another server."""
 
 TO_GET = (301, 302, 303)
 """Redirects after which blackbox_exporter sends GET or HEAD without a body."""
@@ -95,7 +92,7 @@ class HttpRequest:
         secure, host, port, path = parse_url(urljoin(self.origin + self.path, text))
         request = replace(self, secure=secure, host=host, port=port, path=path)
         if request.origin != self.origin:
-            fields = remove_fields(self.fields, CREDENTIALS)
+            fields = remove_fields(self.fields, LOGINS if host == self.host else {*LOGINS, "cookie"})
             request = replace(request, authority=format_authority(secure, host, port), fields=fields)
         if status in TO_GET:
             request = replace(request, method="HEAD" if self.method == "HEAD" else "GET", body=b"")

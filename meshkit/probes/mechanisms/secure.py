@@ -129,15 +129,23 @@ class TlsStream:
 
     def finish(self) -> Generator[Wait, Any, None]:
         """Send close_notify, and let ``close`` end the connection in order."""
-        with suppress(OSError):
-            with suppress(ssl.SSLWantReadError):
-                self.session.unwrap()
-            yield from self._flush()
+        yield from self._send_close_notify()
         yield from self._tcp.finish()
+
+    def end_sending(self) -> Generator[Wait, Any, None]:
+        """Send close_notify and the end of the stream."""
+        yield from self._send_close_notify()
+        yield from self._tcp.end_sending()
 
     def close(self) -> None:
         """Reset the TCP connection."""
         self._tcp.close()
+
+    def _send_close_notify(self) -> Generator[Wait, Any, None]:
+        with suppress(OSError):
+            with suppress(ssl.SSLWantReadError):
+                self.session.unwrap()
+            yield from self._flush()
 
     def _continue_handshake(self, record: Sample) -> None:
         begin = monotonic()  # unlike CPU time, this clock includes throttling

@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Generator
 from contextlib import suppress
-from socket import MSG_PEEK, SO_LINGER, SOL_SOCKET
+from socket import MSG_PEEK, SHUT_WR, SO_LINGER, SOL_SOCKET
 from typing import Any, Protocol
 
 from meshkit.probes.transport.loop import READ, WRITE, Wait
@@ -28,6 +28,9 @@ class ByteStream(Protocol):
 
     def finish(self) -> Generator[Wait, Any, None]:
         """Let ``close`` end the connection in order, because servers log resets."""
+
+    def end_sending(self) -> Generator[Wait, Any, None]:
+        """Send the end of the stream. A server reads that instead of the reset, which saves a port in TIME_WAIT."""
 
     def close(self) -> None:
         """Reset the connection."""
@@ -76,6 +79,12 @@ class TcpStream:
         """Let ``close`` end the connection in order, because servers log resets."""
         with suppress(OSError):
             self._connection.setsockopt(SOL_SOCKET, SO_LINGER, ORDERLY_CLOSE)
+        yield from ()
+
+    def end_sending(self) -> Generator[Wait, Any, None]:
+        """Send the end of the stream."""
+        with suppress(OSError):
+            self._connection.shutdown(SHUT_WR)
         yield from ()
 
     def pending(self) -> bytes:

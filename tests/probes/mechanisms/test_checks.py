@@ -230,3 +230,13 @@ def test_equals_compares_what_user_typed(prober, tmp_path, typed, equal, differe
 def test_dns_codes_and_records(prober, answer, options, reason):
     with server(answer) as port:
         assert prober.run("dns", name="a", server="127.0.0.1", port=port, **options).reason == reason
+
+
+def test_cookie_header_follows_redirect_only_to_same_host(prober):
+    with (
+        serve_site(reply()) as last,
+        serve_site(redirect(f"http://localhost:{last.port}/")) as second,
+        serve_site(redirect(second.url, "Set-Cookie: a=1")) as first,
+    ):
+        assert prober.run("http", url=first.url, headers=["Cookie: lang=en"]).ok
+    assert [site.requests[0].headers["Cookie"] for site in (second, last)] == ["lang=en; a=1", None]

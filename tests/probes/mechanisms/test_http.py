@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import queue
 import socket
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -173,3 +175,19 @@ def test_http_probes_close_descriptors(faulty: list[HttpTarget]) -> None:
 
 def _descriptors() -> int:
     return len(list(Path("/dev/fd").iterdir()))
+
+
+def test_server_that_keeps_connection_reads_its_end_instead_of_reset() -> None:
+    has_ended = threading.Event()
+    rest: queue.SimpleQueue[bytes] = queue.SimpleQueue()
+
+    def serve(connection: socket.socket) -> None:
+        responders.read_head(connection)
+        connection.sendall(HELLO)
+        has_ended.wait()
+        rest.put(connection.recv(1))
+
+    with responders.tcp(serve) as port:
+        sample = observe(HttpTarget(f"http://127.0.0.1:{port}/"))
+        has_ended.set()
+        assert (sample.ok, rest.get(timeout=30)) == (True, b"")
