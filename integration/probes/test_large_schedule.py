@@ -3,6 +3,7 @@
 import json
 
 import pytest
+import yaml
 from federation.mesh import wait_for
 from lab_clusters import FIRST
 from probes.seen import results
@@ -49,8 +50,10 @@ def test_imported_targets_run_in_one_schedule(federated, tmp_path):
     federated.meshkit("probe", "schedule", "-f", str(file), "--yes")
     try:
         wait_for(lambda: len(list_own()) == TARGETS, "a result for each target")
-        failing = [each["to"] for each in list_own() if "ok" not in each["reasons"]]
-        assert (len(failing), all("-m9-" in name for name in failing)) == (TARGETS // MODULES, True)
+        failing = {each["to"] for each in list_own() if "ok" not in each["reasons"]}
+        assert failing == {
+            each["name"] for each in yaml.safe_load(file.read_text())["probes"] if "?m9-" in each["http"]["url"]
+        }
         listed = json.loads(federated.meshkit("probe", "schedule", "list", "-o", "json").stdout)
         assert len(listed[FIRST]) == TARGETS
         pods = json.loads(federated.kubectl(FIRST, "get", "pods", "-l", PROBE_SELECTOR, "-o", "json"))["items"]

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from meshkit.base.errors import UsageError
 from meshkit.base.files.private_folder import PrivateFolder
 from meshkit.mesh.federation.gitops.files import check_secrets_folder
 from meshkit.probes.blackbox import conversion
@@ -19,9 +20,12 @@ def import_probes(paths: Sequence[Path | str], secrets: Path | None = None) -> P
     check_secrets_folder(secrets, None)
     result = conversion.convert(paths)
     folder = PrivateFolder(secrets)
-    for key in result.secrets:
-        if not key.path:
-            folder.write(key.name, key.value.encode())
+    contents = {key.name: key.value.encode() for key in result.secrets if not key.path}
+    for name, content in contents.items():
+        if folder.read(name) not in (None, content):
+            raise UsageError(f"{secrets / name} already contains another value", "delete it, or use another folder")
+    for name, content in contents.items():
+        folder.write(name, content)
     return replace(
         result, secrets=tuple(replace(key, path=key.path or str(secrets / key.name)) for key in result.secrets)
     )

@@ -95,6 +95,11 @@ def test_targets_keep_their_times_and_labels(meshkit):
         ("tls_config: [a]", "", "expected a mapping"),
         (r"fail_if_body_matches_regexp: ['\pL']", "", r"meshkit's expressions lack \p"),
         ("headers: {A: b}", "", "blackbox.yml:7: modules.http_2xx.http.headers: not imported: line 8 has the same key"),
+        (f"basic_auth: {{username: a, password: a,{CANARY}}}", "", "an unknown key without a value"),
+        (f"bearer_token: !{CANARY}", "", "the value starts with !"),
+        ("bearer_token: ${TOKEN}", "", "looks like a placeholder"),
+        ("", "params: {modul: [tls]}", "did you mean module?"),
+        ("", f"static_configs: [{{targets: ['https://a:{CANARY}#@b']}}]", "port is invalid"),
         ("", "kubernetes_sd_configs: [{role: service}]", "prometheus.yml:10: scrape_configs.1.kubernetes_sd_configs"),
         ("", "file_sd_configs: [{files: [gone.yml]}]", "no such file on this machine"),
         ("", "metric_relabel_configs: [{action: drop}]", "metrics have other names"),
@@ -107,7 +112,7 @@ def test_targets_keep_their_times_and_labels(meshkit):
 def test_omission_has_file_and_line(meshkit, option, job, text):
     modules = MODULES.replace("  tls:", f"      {option}\n  tls:")
     result, _ = run(meshkit, f"{list_targets('shop.example')}    {job}\n", "--quiet", modules=modules)
-    assert (result.code, text in result.err) == (1, True), result.err
+    assert (result.code, text in result.err, CANARY in result.err) == (1, True, False), result.err
     assert not result.out or "This file is incomplete" in result.out
 
 
@@ -122,7 +127,7 @@ def test_credentials_become_references_and_private_files(meshkit):
     groups = [{"targets": ["d.example"]}, {"targets": urls, "labels": {"__param_module": "plain"}}]
     job = f"    static_configs: {json.dumps(groups)}\n"
     result, _ = run(meshkit, job, modules=modules)
-    assert "blackbox.yml:8: the value is now key http_2xx.bearer_token" in result.err
+    assert "blackbox.yml:8: the credential is now key http_2xx.bearer_token" in result.err
 
     result, entries = run(meshkit, job, "--secrets", "saved", modules=modules)
     assert (result.code, CANARY in result.out + result.err) == (0, False)
@@ -134,8 +139,39 @@ def test_credentials_become_references_and_private_files(meshkit):
         "b.example": (f"bot1:{CANARY}2/getMe", 0o600),
         "c.example": (f"{CANARY}3", 0o600),
     }
-    assert "--from-file=http_2xx.ca=/etc/ca.pem" in result.err
+    assert (
+        "--from-file=http_2xx.bearer_token=saved/http_2xx.bearer_token --from-file=http_2xx.ca=/etc/ca.pem"
+        in result.err
+    )
+    changed, _ = run(meshkit, job, "--secrets", "saved", modules=modules.replace(CANARY, "other"))
+    assert (changed.code, Path("saved/http_2xx.bearer_token").read_text()) == (2, CANARY)
     assert CANARY not in meshkit("probe", "import", "blackbox.yml", "prometheus.yml", "-o", "json").out
+
+
+@pytest.mark.parametrize(
+    "module",
+    [
+        f"{{prober: http, http: {{basic_auth: {{username: {CANARY}}}}}}}",
+        f"{{prober: http, http: {{oauth2: {{client_id: a, client_secret: b, token_url: 'http://a/?key={CANARY}'}}}}}}",
+        f"{{prober: http, http: {{proxy_url: 'http://{CANARY}@proxy:3128', headers: {{X-Pass: {CANARY}}}}}}}",
+        f"{{prober: tcp, tcp: {{query_response: [{{send: AUTH LOGIN}}, {{expect: ^334}}, {{send: {CANARY}}}]}}}}",
+    ],
+)
+def test_credential_in_unusual_place_becomes_reference(meshkit, module):
+    result, entries = run(meshkit, list_targets("a.example:25"), modules=f"modules: {{http_2xx: {module}}}")
+    assert (result.code, len(entries), CANARY in result.out + result.err) == (0, 1, False), result.err
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "text"),
+    [("scrape_interval", "scrape_intervall", "did you mean"), ("metrics_path", "metric_path", "lacks metrics_path")],
+)
+def test_misspelled_key_of_prometheus_is_reported(meshkit, old, new, text):
+    Path("blackbox.yml").write_text(MODULES)
+    Path("prometheus.yml").write_text(JOB.replace(old, new) + list_targets("a.example"))
+    Path("probe.yaml").write_text(PROBE.replace("scrapeTimeout", "scrape_timeout"))
+    result = meshkit("probe", "import", "blackbox.yml", "prometheus.yml", "probe.yaml")
+    assert (result.code, text in result.err, "did you mean scrapeTimeout?" in result.err) == (1, True, True)
 
 
 @pytest.mark.parametrize(

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from meshkit.cli import console, exit_codes
+from meshkit.cli import console, exit_codes, streams
 from meshkit.cli.options import Output
 
 
@@ -50,4 +51,7 @@ def import_(
             typer.echo(line, err=True)
         for line in report.list_notes(result):
             console.say(line)
+        for line in report.describe_secret(result):  # the filter would take the path after password= for a secret
+            typer.echo(line, file=streams.unfiltered(sys.stderr))
+        console.say(report.summarize(result))
     exit_codes.exit_unless_healthy(has_failed=bool(result.omissions))

@@ -8,6 +8,7 @@ from urllib.parse import unquote, urlsplit
 from meshkit.probes.blackbox.secret_keys import SecretKeys
 from meshkit.probes.blackbox.sections import Section
 from meshkit.probes.specs.probe_secrets import is_sent_secret
+from meshkit.probes.transport.logins import format_basic
 
 Options = dict[str, Any]
 
@@ -60,13 +61,14 @@ def convert_proxy(section: Section, keys: SecretKeys) -> Options:
         options["proxy"] = "environment"
         section["proxy_from_environment"].note("the probes read the variables of meshkit's pods")
     elif url:
-        options["proxy"], login = split_login(url.get_text(), url, keys)
+        options["proxy"], login = split_login(url.get_text(), url, keys, "Proxy-Authorization")
     headers = section["proxy_connect_header"].list_pairs()
-    login["headers"] = {name: keys.add(each, value=", ".join(each.list_texts())) for name, each in headers}
+    references = {name: keys.add(each, value=", ".join(each.list_texts())) for name, each in headers}
+    login["headers"] = login.get("headers", {}) | references
     return drop_empty(options | {"proxy_auth": drop_empty(login)}) if "proxy" in options else {}
 
 
-def split_login(url: str, section: Section, keys: SecretKeys) -> tuple[str, Options]:
+def split_login(url: str, section: Section, keys: SecretKeys, header: str = "Authorization") -> tuple[str, Options]:
     """Return a URL without its user and password, and the login with these."""
     try:
         parts = urlsplit(url)
@@ -75,7 +77,11 @@ def split_login(url: str, section: Section, keys: SecretKeys) -> tuple[str, Opti
     if parts.username is None:
         return url, {}
     host = parts.netloc.rpartition("@")[2]
-    login = {"user": unquote(parts.username), "password": keys.add(section, host, value=unquote(parts.password or ""))}
+    user = unquote(parts.username)
+    if parts.password:
+        login: Options = {"user": user, "password": keys.add(section, host, value=unquote(parts.password))}
+    else:
+        login = {"headers": {header: keys.add(section, host, value=format_basic(user, ""))}}
     return url.replace(parts.netloc, host, 1), login
 
 
@@ -89,6 +95,9 @@ def convert_login(section: Section, keys: SecretKeys) -> Options:
         "oauth2": _convert_oauth2(section["oauth2"], keys) if section["oauth2"] else None,
     }
     basic.omit_unread()
+    if basic["username"] and not login["password"]:  # the user is then usually an API key
+        value = format_basic(basic["username"].get_text(), "")
+        login |= {"user": "", "headers": {"Authorization": keys.add(basic["username"], value=value)}}
     return drop_empty(login | _convert_authorization(section["authorization"], keys))
 
 
@@ -112,10 +121,11 @@ def _convert_oauth2(section: Section, keys: SecretKeys) -> Options:
         name: keys.add_value(each) if is_sent_secret(f"{name}: {each.get_text()}") else each.get_text()
         for name, each in section["endpoint_params"].list_pairs()
     }
+    url = section["token_url"]
     if section["grant_type"].get_text() not in ("", "client_credentials"):
         section["grant_type"].omit("not imported: meshkit can't sign requests for tokens")
     options = {
-        "token_url": section["token_url"].get_text(),
+        "token_url": keys.add_value(url) if is_sent_secret(url.get_text()) else url.get_text(),
         "client_id": section["client_id"].get_text(),
         "client_secret": keys.read(section, "client_secret"),
         "scopes": section["scopes"].list_texts(),

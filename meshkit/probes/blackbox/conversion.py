@@ -16,7 +16,7 @@ from meshkit.probes.blackbox.connections import Options, drop_empty
 from meshkit.probes.blackbox.entries import Entry
 from meshkit.probes.blackbox.modules import Module
 from meshkit.probes.blackbox.secret_keys import SecretKey, SecretKeys
-from meshkit.probes.blackbox.sections import EXAMPLE, Remark, Remarks, Section
+from meshkit.probes.blackbox.sections import Remark, Remarks, Section
 from meshkit.probes.blackbox.targets import Target
 from meshkit.probes.probe_spec import CRON_JOB_FROM_S
 from meshkit.probes.specs import probe_budget, probes
@@ -25,6 +25,7 @@ HEADER = """\
 # Imported from blackbox_exporter. In metrics, the label service has an entry's name, which replaces instance.
 # Labels that meshkit or Prometheus sets, such as job, have the prefix target_.
 """
+FROM_HELM = "pass these files themselves; for Helm values, take them from the output of helm template"
 EXPECTED = "a blackbox.yml with modules, a prometheus.yml with scrape_configs, or an object of the kind Probe"
 
 
@@ -55,6 +56,10 @@ def convert(paths: Sequence[Path | str]) -> ProbeImport:
     may_use_job = sum(target.interval_s > CRON_JOB_FROM_S for target in found) <= probe_budget.MAX_JOBS
     made = []
     for target in found:
+        if target.exporter != found[0].exporter:
+            target.section.note(
+                "this target has another exporter, but all clusters probe all targets; choose with from"
+            )
         if target.module not in given:
             target.section.omit(
                 f"not imported: {target.module}: {describe_unknown(target.module, list(given), 'module')}"
@@ -103,7 +108,7 @@ def _list_documents(path: Path | str, remarks: Remarks) -> Iterator[Section]:
     if not useful:
         is_config_map = any(each["kind"].get_text() == "ConfigMap" for each in roots)
         hint = "extract the file from the ConfigMap: kubectl get configmap NAME -o jsonpath='{.data.*}'"
-        raise UsageError(f"{path}: expected {EXPECTED}", hint if is_config_map else EXAMPLE)
+        raise UsageError(f"{path}: expected {EXPECTED}", hint if is_config_map else FROM_HELM)
     for each in roots:
         if each not in useful:
             each.omit(f"not imported: expected {EXPECTED}")
@@ -115,7 +120,9 @@ def _create_entry(target: Target, module: Module, keys: SecretKeys, *, may_use_j
     try:
         fields = module.create_fields(target, keys)
     except ValueError:
-        target.section.omit(f"not imported: expected an address for the prober of {target.module}, such as host:443")
+        target.section.omit(
+            f"not imported: the address is invalid, or lacks the port that module {target.module} needs"
+        )
         return []
     settings = entries.convert_times(target, module, may_use_job=may_use_job)
     settings |= drop_empty({"labels": entries.convert_labels(target)})

@@ -38,9 +38,9 @@ class Entry:
 
     @property
     def subject(self) -> str:
-        """The address without secrets."""
+        """The address without its query, which can have a secret that doesn't look like one."""
         parts = (self.fields.get(key) for key in ("url", "host", "server", "port"))
-        return re.sub(r"^https?://|\$\{secret\}", "", " ".join(str(each) for each in parts if each))
+        return re.sub(r"^https?://|\$\{secret\}|\?.*", "", " ".join(str(each) for each in parts if each))
 
 
 def convert_times(target: Target, module: Module, *, may_use_job: bool) -> Options:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+from meshkit.base.config.wording import describe_unknown
 from meshkit.base.model.federation import is_address
 from meshkit.probes.blackbox import connections, http_modules, other_modules
 from meshkit.probes.blackbox.connections import Options, drop_empty
@@ -57,7 +58,9 @@ def convert(section: Section, keys: SecretKeys) -> Module | None:
     """Return a module, or None if meshkit lacks its prober."""
     prober = section["prober"].get_text()
     if prober not in PROBERS:
-        section["prober"].omit(f"the module's targets are not imported: expected one of {', '.join(PROBERS)}")
+        section["prober"].omit(
+            f"the module's targets are not imported: {describe_unknown(prober, list(PROBERS), 'prober')}"
+        )
         return None
     own = section[prober]
     options = PROBERS[prober](own, keys)

@@ -17,6 +17,8 @@ from meshkit.probes.specs.probe_secrets import is_spoken_secret
 from meshkit.probes.transport.icmp_sockets import MIN_SIZE
 
 USUAL_TTL = 64
+CHALLENGE = re.compile("334|[Pp]assword")
+"""Parts of an expression after which a client sends a credential. 334 is the challenge of SMTP."""
 
 # The differences in verdicts. docs/guides/blackbox-exporter.md gives their reasons.
 PROMPT_COUNTS = "text without a line break counts as a line after 0.1 s of silence"
@@ -32,14 +34,17 @@ RECORD_CONDITIONS = {
 
 def convert_tcp(section: Section, keys: SecretKeys) -> Options:
     """Return the fields of a ``tcp`` probe without its address. The key ``tls`` asks for a ``tls`` probe."""
-    steps = [step for each in section["query_response"].list_items() for step in _list_steps(each, keys)]
+    steps: list[Options] = []
+    for each in section["query_response"].list_items():
+        steps += _list_steps(each, keys, before=steps[-1].get("expect", "") if steps else "")
     uses_tls = section["tls"].get_flag() or any("starttls" in step for step in steps)
     section.ignore("tls_config")
     tls = connections.convert_tls(section["tls_config"], keys) if uses_tls else {}
     return drop_empty({"tls": uses_tls, "steps": steps, "route": connections.convert_addresses(section), **tls})
 
 
-def _list_steps(section: Section, keys: SecretKeys) -> Iterator[Options]:
+def _list_steps(section: Section, keys: SecretKeys, before: str) -> Iterator[Options]:
+    """Yield the steps for an item of ``query_response``. ``before`` is the expression of the step before it."""
     pattern = go_patterns.read(section["expect"]) if section["expect"] else None
     if pattern is not None:
         section["expect"].note(PROMPT_COUNTS)
@@ -47,7 +52,7 @@ def _list_steps(section: Section, keys: SecretKeys) -> Iterator[Options]:
     if section["expect_bytes"]:
         yield {"expect_hex": section["expect_bytes"].get_bytes().hex(" ")}
     if section["send"]:
-        yield _convert_message(section["send"], pattern, keys)
+        yield _convert_message(section["send"], pattern, keys, is_answer=bool(CHALLENGE.search(pattern or before)))
     if section["starttls"].get_flag():
         yield {"starttls": True}
     if section["labels"]:
@@ -55,13 +60,13 @@ def _list_steps(section: Section, keys: SecretKeys) -> Iterator[Options]:
     section.omit_unread()
 
 
-def _convert_message(section: Section, pattern: str | None, keys: SecretKeys) -> Options:
+def _convert_message(section: Section, pattern: str | None, keys: SecretKeys, *, is_answer: bool) -> Options:
     """Return the step that sends a text, to which blackbox_exporter adds a line break."""
     data = section.get_bytes()
     text = section.get_text()
     if pattern is not None:
         text = go_patterns.expand(text, compile_pattern("expect", pattern), lambda number: f"${{{number}}}")
-    if is_spoken_secret(text):
+    if is_spoken_secret(text) or is_answer:
         line = text.rstrip("\r\n")
         if PLACEHOLDER.search(line.encode()) or not line.isprintable():
             section.omit("a secret must be one line without groups, so split this step")

@@ -31,6 +31,8 @@ class SecretKeys:
 
     def add(self, section: Section, name: str = "", *, path: str = "", value: str = "") -> Reference:
         """Return the reference to a file or a value. The default name has the section's module and its last key."""
+        if re.search(r"\$\{\w+\}|\{\{.*\}\}", value):
+            section.omit("the credential looks like a placeholder, so fill in the template first")
         if (path, value) not in self.found:
             keys = section.key.removeprefix("modules.").split(".")
             stem = name or f"{keys[0]}.{keys[-1].removesuffix('_file')}"

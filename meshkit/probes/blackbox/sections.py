@@ -62,6 +62,9 @@ class Section:
         self.file = name
         self.key = key
         self.line = line
+        if node is not None and node.tag.startswith("!") and node.tag != "!":
+            self.omit("not imported: the value starts with !, so put it in quotes, or fill in the template first")
+            self._node = None
 
     def __bool__(self) -> bool:
         """Return whether the value exists and isn't empty."""
@@ -90,10 +93,12 @@ class Section:
         self._read.update(keys)
 
     def omit_unread(self) -> None:
-        """Report each key that has a value and was not read."""
+        """Report each key that was not read."""
         for key, child in self._get_children().items():
             if child and key not in self._read:
                 child.omit(f"not imported: {describe_unknown(key, sorted(self._read))}")
+            elif key not in self._read:  # after a comma, the rest of a password becomes a key
+                self.omit("not imported: an unknown key without a value; put text with commas in quotes")
 
     def read_file(self, path: Path) -> list[Section]:
         """Return the documents of a file to which this value refers."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import glob
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from meshkit.base.config.wording import describe_unknown
 from meshkit.probes.blackbox import relabeling
 from meshkit.probes.blackbox.relabeling import Labels, Rule
 from meshkit.probes.blackbox.sections import Section, parse_duration
@@ -16,10 +18,16 @@ TIMEOUT = "__scrape_timeout__"
 PATH = "__metrics_path__"
 TARGET = "__param_target"
 PARAMETER = "__param_"
+PARAMETERS = ("module", "target", "hostname")
 
 USUAL_MODULE = "http_2xx"
 USUAL_TIMEOUT_S = 10.0
 OPERATOR_INTERVAL = "30s"
+SCRAPE_KEYS = re.compile(
+    "^(scheme|honor|tls|basic|bearer|authorization|oauth2|proxy|no_proxy|http_|enable|follow|track)"
+    "|limit|protocol|histogram|scheme|_log_|dropped|scrapeClass|extra_scrape",
+    re.IGNORECASE,
+)
 NOT_RELABELED = "not imported: meshkit's metrics have other names, so relabel them where Prometheus scrapes meshkit"
 
 
@@ -29,6 +37,7 @@ class Target:
 
     section: Section
     address: str = field(repr=False)
+    exporter: str
     module: str
     hostname: str
     interval_s: float
@@ -48,6 +57,11 @@ def list_scraped(root: Section, defaults: Section) -> Iterator[Target]:
         }
         if _is_for_blackbox(job, labels):
             yield from _list_job(job, labels)
+    if defaults:
+        defaults.ignore(
+            "scrape_interval", "scrape_timeout", "evaluation_interval", "external_labels", "rule_query_offset"
+        )
+        _omit_misspelled(defaults)
     for each in root["scrape_config_files"].list_items():
         for document in _read_files(each):
             if not document["scrape_config_files"]:
@@ -60,7 +74,9 @@ def _is_for_blackbox(job: Section, labels: Labels) -> bool:
     has_parameters = TARGET in names or f"{PARAMETER}module" in names
     if labels[PATH].rstrip("/").endswith("/probe") or (has_parameters and PATH in changed):
         return True
-    if has_parameters:
+    if has_parameters and not job["metrics_path"]:
+        job.omit("the job is not imported, because it lacks metrics_path: /probe")
+    elif has_parameters:
         job.note("the job is not imported, because its metrics_path isn't /probe")
     return False
 
@@ -78,17 +94,18 @@ def _list_job(job: Section, labels: Labels) -> Iterator[Target]:
     if job["metric_relabel_configs"]:
         job["metric_relabel_configs"].omit(NOT_RELABELED)
     _omit_misspelled(job)
+    for name, each in job["params"].list_pairs():
+        if name not in PARAMETERS:
+            each.omit(f"not imported: {describe_unknown(name, PARAMETERS, 'parameter')}")
     for group in groups:
         yield from _list_group(group["targets"], labels | _read_labels(group["labels"]), rules)
         group.omit_unread()
 
 
-def _omit_misspelled(job: Section) -> None:
-    """Report the keys of a job that Prometheus lacks. Its other keys concern the connection to blackbox_exporter."""
-    starts = ("scheme", "honor_", "tls_", "basic_", "bearer_", "authorization", "oauth2", "proxy_", "no_proxy", "http_")
-    parts = ("_limit", "_protocol", "_histogram", "_scheme", "enable_", "follow_", "track_", "_log_", "_dropped_")
-    job.ignore(*(key for key in job.list_keys() if key.startswith(starts) or any(part in key for part in parts)))
-    job.omit_unread()
+def _omit_misspelled(section: Section) -> None:
+    """Report the unread keys, except for those that concern the connection to blackbox_exporter or its metrics."""
+    section.ignore(*filter(SCRAPE_KEYS.search, section.list_keys()))
+    section.omit_unread()
 
 
 def list_of_probe(probe: Section) -> Iterator[Target]:
@@ -123,6 +140,8 @@ def list_of_probe(probe: Section) -> Iterator[Target]:
         own = {TARGET: each.get_text(), "instance": each.get_text(), "__address__": spec["prober"]["url"].get_text()}
         yield from _create_target(each, labels | own, rules)
     static.omit_unread()
+    spec.ignore("prober")
+    _omit_misspelled(spec)
 
 
 def _list_group(section: Section, labels: Labels, rules: Sequence[Rule]) -> Iterator[Target]:
@@ -145,6 +164,7 @@ def _create_target(section: Section, given: Labels, rules: Sequence[Rule]) -> It
         yield Target(
             section=section,
             address=labels[TARGET],
+            exporter=labels.get("__address__", ""),
             module=labels.get(f"{PARAMETER}module", USUAL_MODULE),
             hostname=labels.get(f"{PARAMETER}hostname", ""),
             interval_s=interval_s,

@@ -58,7 +58,7 @@ def _find_recent(target: Mapping[str, Any]) -> Iterator[str]:
         if "https" in check and "hop" in check:
             yield "https with hop"
     if oauth2 := target.get("auth", {}).get("oauth2"):
-        texts = (oauth2["client_id"], *oauth2.get("parameters", {}).values())
+        texts = (oauth2["token_url"], oauth2["client_id"], *oauth2.get("parameters", {}).values())
         has_references = not all(isinstance(each, str) for each in texts)
         if oauth2.keys() - OLD_OAUTH2_KEYS or "client_secret" not in oauth2 or has_references:
             yield "these options of oauth2"

@@ -53,7 +53,7 @@ FAILED = "oauth_failed"
 class OAuth2(TlsOptions):
     """A client of an OAuth2 server. The options for TLS and ``route`` apply to ``token_url``."""
 
-    token_url: str
+    token_url: str | SecretReference
     client_id: str | SecretReference
     client_secret: SecretReference | None = None
     scopes: tuple[str, ...] = ()
@@ -62,7 +62,8 @@ class OAuth2(TlsOptions):
 
     def __post_init__(self) -> None:
         super().__post_init__()
-        parse_url(self.token_url)
+        if isinstance(self.token_url, str):
+            parse_url(self.token_url)
         if not (self.client_secret or self.client or self.parameters):
             raise ValueError("expected client_secret, or a login in client or parameters")
 
@@ -96,9 +97,10 @@ class OAuth2(TlsOptions):
         return token.value
 
     def _read_login(self, resources: ProbeResources, record: Sample) -> dict[str, str]:
-        """Return the parameters, the client's ID and its secret, with the current values of all references."""
+        """Return the parameters, the URL, the client's ID and its secret, with the current values of all references."""
         record.has_sent_secret = True
-        given = {**self.parameters, "client_id": self.client_id, "client_secret": self.client_secret or ""}
+        own = {"token_url": self.token_url, "client_id": self.client_id, "client_secret": self.client_secret or ""}
+        given = self.parameters | own
         read = partial(resources.secrets.get_line, record)
         return {name: value if isinstance(value, str) else read(value) for name, value in given.items()}
 
@@ -106,12 +108,16 @@ class OAuth2(TlsOptions):
         """Send the login in a header, and after a refusal in the form, because some servers accept only that."""
         scope = {"scope": " ".join(self.scopes)} if self.scopes else {}
         form = {"grant_type": "client_credentials", **scope, **token.login}
+        url = form.pop("token_url")
         name = form.pop("client_id")
         secret = form.pop("client_secret")
         in_header = (("Authorization", format_basic(quote_plus(name), quote_plus(secret))),)
         in_form = {"client_id": name} | ({"client_secret": secret} if secret else {})
         for fields, values in ((in_header, form), ((), form | in_form)):
-            request = build_request("POST", self.token_url, HEADERS, urlencode(values)).add_fields(fields)
+            try:
+                request = build_request("POST", url, HEADERS, urlencode(values)).add_fields(fields)
+            except ValueError:
+                raise ProbeFailed(FAILED, "the secret is not a valid URL") from None
             client = HttpClient(Peer(request.host, request.port, route), self)
             try:
                 answer = yield from client.send(resources, record, request, Body(MAX_BYTES, MAX_BYTES))

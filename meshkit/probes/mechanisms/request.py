@@ -112,11 +112,15 @@ def parse_url(url: str) -> tuple[bool, str, int, str]:
     host = _parse_host(parts.netloc)
     if not host or len(host.removesuffix(".")) > host_names.MAX_NAME or not host.isprintable() or " " in host:
         raise ValueError("the URL has no valid host")
-    if parts.port == 0:
+    try:
+        port = parts.port
+    except ValueError:  # Python's text quotes the port, which can be the start of a password
+        raise ValueError("the URL's port is invalid; if it has a password, move that to auth") from None
+    if port == 0:
         raise ValueError("the URL's port must not be 0")
     path = _remove_dot_segments(parts.path) + (f"?{parts.query}" if parts.query else "")
     quoted = quote(path, safe=PATH_SAFE, errors="surrogateescape")
-    return parts.scheme == "https", host, parts.port or PORTS[parts.scheme], quoted
+    return parts.scheme == "https", host, port or PORTS[parts.scheme], quoted
 
 
 def _parse_host(authority: str) -> str:

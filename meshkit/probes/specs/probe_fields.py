@@ -48,7 +48,7 @@ _LABEL = r"_?[A-Za-z0-9](?:[A-Za-z0-9_-]{0,61}[A-Za-z0-9])?"
 _HOST = re.compile(rf"{_LABEL}(?:\.{_LABEL})*\.?", re.ASCII)
 REFERENCE = "a reference: {secret: NAME, key: KEY}, or for one run {file: PATH} or {env: NAME}"
 REFUSAL = (
-    "this looks like a secret, which probes must not contain; refer to it in auth or proxy_auth, "
+    "this looks like a secret, which probes must not contain; refer to it in auth, proxy_auth or token_url, "
     "or write ${secret} in its place and add the key secret"
 )
 

@@ -14,7 +14,7 @@ _SECRET_NAME = re.compile(rf"(?:{_WORDS})s?(?:[-_]?(?:id|key|value|hash|\d))*$",
 _RELATED_NAME = re.compile(rf"{_WORDS}|private", re.IGNORECASE)
 """Names such as sessionStore or X-Token-Prod. Only a value that looks random is secret."""
 
-_KEY_NAME = re.compile(r"(?:^|[-_. ])(?:key|sig|code|auth|pwd|appid|sid)$", re.IGNORECASE)
+_KEY_NAME = re.compile(r"(?:^|[-_. ])(?:key|sig|code|auth|pwd|pass|access|appid|sid)$", re.IGNORECASE)
 """Names such as Ocp-Apim-Subscription-Key, which are secret if the value looks random."""
 
 _PUBLIC_NAME = re.compile(r"idempotency|websocket|cache|partition|routing|public", re.IGNORECASE)

@@ -46,6 +46,8 @@ def _parse(annotation: Any, above: Sequence[str], below: Sequence[str], value: s
     if get_origin(annotation) is tuple:
         if not below and value.startswith("["):
             return _read_yaml(".".join(above[1:]), value)
+        if not below and above[-1] == "headers" and value.startswith("{"):
+            return [_read_yaml("headers", value)]
         return [_parse(get_args(annotation)[0], above, below, value)]
     if not below:
         return _convert(".".join(above[1:]), value, annotation)

@@ -55,14 +55,15 @@ def find_body_miss(wanted: Mapping[str, Any], body: bytes, path: Sequence[str]) 
     """Compare a body, or the values at a path in its JSON, with the conditions of a check."""
     if not path:
         return find_miss(wanted, [body.decode(errors="replace")])
+    may_lack = wanted.get("exists") is False or "optional" in wanted
     try:
         selected = [json.loads(body)]
     except (ValueError, RecursionError):
-        return "is missing, because the body is not JSON", ""
+        return f"{'is unknown' if may_lack else 'is missing'}, because the body is not JSON", ""
     for key in path:
         selected = [child for value in selected for child in _select(value, key)]
     values = [value for value in selected if value is not ABSENT]
-    may_lack = wanted.get("exists") is False or "optional" in wanted or (values and wanted.keys() <= NEED_ONE_VALUE)
+    may_lack |= bool(values) and wanted.keys() <= NEED_ONE_VALUE
     if len(values) < len(selected) and not may_lack:  # a renamed key must not look healthy
         return "is missing", ""
     return find_miss(wanted, values)

@@ -23,11 +23,14 @@ def list_omissions(result: ProbeImport) -> Iterator[str]:
 
 
 def list_notes(result: ProbeImport) -> Iterator[str]:
-    """Yield the differences, the commands that create the Secret, and a summary."""
-    yield from (f"~ {text}" for text in _combine(result.differences))
-    yield from _describe_secret(result)
+    """Yield the differences."""
+    return (f"~ {text}" for text in _combine(result.differences))
+
+
+def summarize(result: ProbeImport) -> str:
+    """Return the numbers of targets and omissions."""
     missing = f", with {count(len(result.omissions), 'omission')}" if result.omissions else ""
-    yield f"imported {count(result.entries, 'target')}{missing}"
+    return f"imported {count(result.entries, 'target')}{missing}"
 
 
 def as_json(result: ProbeImport) -> dict[str, Any]:
@@ -64,17 +67,20 @@ def _format_ranges(numbers: Sequence[int]) -> str:
     return ", ".join("-".join(map(str, each)) for each in ranges)
 
 
-def _describe_secret(result: ProbeImport) -> Iterator[str]:
+def describe_secret(result: ProbeImport) -> Iterator[str]:
+    """Yield how to create the Secret. The lines have the names of keys and files, but no values."""
     if not result.secrets:
         return
     name = result.secrets[0].secret
     if inline := [key for key in result.secrets if not key.path]:
         yield from (
-            format_one_line(f"~ {key.place}: the value is now key {key.name} of Secret {name}", 1000) for key in inline
+            format_one_line(f"~ {key.place}: the credential is now key {key.name} of Secret {name}", 1000)
+            for key in inline
         )
         yield "to save these values as files, and to see how to create the Secret, add: --secrets ~/probe-secrets"
         return
     files = " ".join(shlex.quote(f"--from-file={key.name}={key.path}") for key in result.secrets)
+    files = "".join(character if character.isprintable() else "?" for character in files)
     yield "create the Secret in each cluster that probes; without a federation, the namespace is meshkit-probes:"
     yield f"  kubectl -n {DEFAULT_NAMESPACE} create secret generic {name} {files}"
     yield f"  kubectl -n {DEFAULT_NAMESPACE} label secret {name} {CONSENT}=true"

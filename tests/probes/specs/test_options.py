@@ -112,3 +112,8 @@ def test_usual_spellings_of_other_tools_are_accepted(tmp_path):
     (entry,) = probes.load(file, ["aks"]).entries
     assert entry.target["headers"] == ["Accept: a", "X-Version: 1.10", "Cookie: lang=en"]
     assert (entry.target["contains"], entry.labels["tier"]) == ("404", "1")
+
+
+def test_target_takes_headers_as_mapping():
+    entry = {"name": "a", "http": {"url": "http://a", **parse_target("http", ["headers={A: 1.10}", "headers=B: c"])}}
+    assert probes.from_arguments(entry, ["aks"], 1, 1, "").target["headers"] == ["A: 1.10", "B: c"]
