@@ -56,7 +56,7 @@ def test_prometheus_accepts_rules(rules: Path) -> None:
     done = promtool(rules.parent, "check", "rules", "--lint-fatal", rules.name)
 
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "16 rules found" in done.stdout
+    assert "17 rules found" in done.stdout
 
 
 def test_rules_fire_as_expected(rules: Path) -> None:
@@ -72,7 +72,7 @@ def test_rule_for_prober_faults_has_all_reasons(rules: Path) -> None:
     named = re.findall(r'(?<!untested{)reason[!=]~"([^"]+)"', rules.read_text())
 
     assert len(named) == 15
-    assert {frozenset(reasons.split("|")) for reasons in named} == {PROBER_FAULTS}
+    assert {frozenset(reasons.split("|")) for reasons in named} == {PROBER_FAULTS, INCONCLUSIVE}
 
 
 def test_rule_for_lost_nodes_has_all_reasons(rules: Path) -> None:

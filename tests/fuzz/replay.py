@@ -24,6 +24,9 @@ class Recording:
         yield from ()
         return next(self._parts, b"")
 
+    def end_sending(self) -> Generator[Any, Any, None]:
+        yield from ()
+
     def close(self) -> None:
         pass
 

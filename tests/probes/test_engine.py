@@ -19,6 +19,7 @@ from meshkit.probes.sample import Sample
 from meshkit.probes.transport import handshake_budget
 from meshkit.probes.transport.loop import WAIT_FOR_KEY, Steps
 from meshkit.probes.transport.probe_resources import ProbeResources
+from meshkit.probes.transport.secret_values import SecretValues
 from meshkit.probes.transport.servers import Servers
 from probes.once import SERIES
 
@@ -83,7 +84,7 @@ class Run:
     skips: list[tuple[str, int]] = field(default_factory=list)
 
     def engine(self, **options: Any) -> Engine:
-        resources: Any = SimpleNamespace(loop=self.world, servers=Servers(may_repeat=True))
+        resources: Any = SimpleNamespace(loop=self.world, servers=Servers(may_repeat=True), secrets=SecretValues())
         return Engine(
             resources, lambda _, s: self.samples.append(s), lambda p, n: self.skips.append((p.id, n)), **options
         )

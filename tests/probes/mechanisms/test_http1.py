@@ -199,6 +199,9 @@ class _Script:
         return next(self._parts, b"")
         yield
 
+    def end_sending(self) -> Generator[Wait, Any, None]:
+        yield from ()
+
     def close(self) -> None:
         pass
 
