@@ -300,6 +300,20 @@ tests:
             exp_annotations:
               summary: "the CronJob that probes eks/w (http) from aks has no current results"
               description: "Its last two jobs stored no usable results. Check the events and logs of the pods with the labels app=mesh-probe,component=job."
+  - name: unchecked answers are a warning, but no loss
+    interval: 1m
+    input_series:
+      - {series: 'meshkit_probes_total{src_cluster="aks", dst_cluster="eks", service="w", probe="http", team="shop", result="failure", reason="unchecked"}', values: "0+6x20"}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: MeshProbeLoss}
+      - {eval_time: 15m, alertname: MeshProbeUnhealthy}
+      - eval_time: 15m
+        alertname: MeshProbeUnchecked
+        exp_alerts:
+          - exp_labels: {severity: warning, src_cluster: aks, dst_cluster: eks, service: w, probe: http, team: shop}
+            exp_annotations:
+              summary: "aks can't check the answers of eks/w (http)"
+              description: "The answers exceed a limit of meshkit, so the target's state is unknown. To see the limit, run: meshkit probe results"
   - name: certificate that Consul renews has an alert only after 90% of its lifetime
     interval: 1m
     input_series:

@@ -21,7 +21,7 @@ from meshkit.probes.nodes.inventory import LOST
 from meshkit.probes.pod import peer_results
 from meshkit.probes.pod.metrics import Metrics
 from meshkit.probes.probe_report import TargetStatus
-from meshkit.probes.reasons import OK, PROBER_FAULTS
+from meshkit.probes.reasons import INCONCLUSIVE, OK, PROBER_FAULTS
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import Series
 from meshkit.services.expose.pod import counters

@@ -190,14 +190,14 @@ def test_unreadable_ca_key_is_not_overwritten(mesh: FakeFederation, change: dict
 def test_newer_schedule_is_refused(mesh: FakeFederation, tmp_path: Path) -> None:
     ref = Ref("ConfigMap", "mesh-probe-schedule", "consul")
     mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("links")]))
-    mesh.clusters["eks"].patch(ref, NEWER)
+    mesh.clusters["eks"].patch(ref, {"metadata": {"annotations": {"meshkit.dev/format": "3"}}})
     api: Any = Api(mesh.clusters["eks"].get(ref) or {})
     for use in (
         lambda: schedules.read_schedules(mesh.context()),
         lambda: mesh_schedules.deploy_schedule(mesh.context(), ScheduleSpec([ProbeSpec("other")])),
         ScheduleSource(api, ref.name, tmp_path).read,
     ):
-        with pytest.raises(MeshkitError, match="schedule format 2"):
+        with pytest.raises(MeshkitError, match="schedule format 3"):
             use()
 
 

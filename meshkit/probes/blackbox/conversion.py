@@ -107,7 +107,7 @@ def _list_documents(path: Path | str, remarks: Remarks) -> Iterator[Section]:
     useful = [each for each in roots if any(each[key] for key in keys) or each["kind"].get_text() == "Probe"]
     if not useful:
         is_config_map = any(each["kind"].get_text() == "ConfigMap" for each in roots)
-        hint = "extract the file from the ConfigMap: kubectl get configmap NAME -o jsonpath='{.data.*}'"
+        hint = "extract the file from the ConfigMap: kubectl --context CONTEXT -n NAMESPACE get configmap NAME -o jsonpath='{.data.*}'"
         raise UsageError(f"{path}: expected {EXPECTED}", hint if is_config_map else FROM_HELM)
     for each in roots:
         if each not in useful:

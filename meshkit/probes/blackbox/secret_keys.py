@@ -8,6 +8,8 @@ from dataclasses import dataclass, field
 from meshkit.probes.blackbox.sections import Section
 
 NAME = "probe-credentials"
+MAX_STEM = 200
+"""The name of a key has at most 253 characters."""
 
 Reference = dict[str, str]
 
@@ -36,7 +38,8 @@ class SecretKeys:
         if (path, value) not in self.found:
             keys = section.key.removeprefix("modules.").split(".")
             stem = name or f"{keys[0]}.{keys[-1].removesuffix('_file')}"
-            stem = re.sub(r"[^-.\w]|\.{2,}", "-", stem, flags=re.ASCII).strip(".")[:200]
+            stem = re.sub(r"[^-.\w]|\.{2,}", "-", stem, flags=re.ASCII).strip(".")
+            stem = stem[:MAX_STEM]
             used = {each.name.lower() for each in self.found.values()}
             names = (f"{stem}-{number}" if number > 1 else stem for number in range(1, len(used) + 2))
             chosen = next(each for each in names if each.lower() not in used)

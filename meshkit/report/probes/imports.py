@@ -82,5 +82,5 @@ def describe_secret(result: ProbeImport) -> Iterator[str]:
     files = " ".join(shlex.quote(f"--from-file={key.name}={key.path}") for key in result.secrets)
     files = "".join(character if character.isprintable() else "?" for character in files)
     yield "create the Secret in each cluster that probes; without a federation, the namespace is meshkit-probes:"
-    yield f"  kubectl -n {DEFAULT_NAMESPACE} create secret generic {name} {files}"
-    yield f"  kubectl -n {DEFAULT_NAMESPACE} label secret {name} {CONSENT}=true"
+    yield f"  kubectl --context CONTEXT -n {DEFAULT_NAMESPACE} create secret generic {name} {files}"
+    yield f"  kubectl --context CONTEXT -n {DEFAULT_NAMESPACE} label secret {name} {CONSENT}=true"

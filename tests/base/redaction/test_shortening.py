@@ -41,6 +41,7 @@ OTHER_CUTS = {
     ): "an object's name",
     ("base/kubernetes.py", "re.sub('[^\\\\w.-]', '.', description)"): "a label that meshkit wrote",
     ("base/model/shared_exposure.py", "stem"): "an object's name",
+    ("probes/blackbox/secret_keys.py", "stem"): "the name of a key in a Secret",
     ("mesh/federation/dns/manual_commands.py", "dc.name"): "a zone's name",
     ("mesh/pki/authority.py", "content"): "it writes a PEM file",
     ("base/pod/client.py", "' '.join(text.split())"): "it has removed the request's only secret",
