@@ -25,6 +25,7 @@ HEADER = """\
 # Imported from blackbox_exporter. In metrics, the label service has an entry's name, which replaces instance.
 # Labels that meshkit or Prometheus sets, such as job, have the prefix target_.
 """
+FROM_CONFIG_MAP = "extract the file: kubectl --context CONTEXT -n NAMESPACE get configmap NAME -o jsonpath='{.data.*}'"
 FROM_HELM = "pass these files themselves; for Helm values, take them from the output of helm template"
 EXPECTED = "a blackbox.yml with modules, a prometheus.yml with scrape_configs, or an object of the kind Probe"
 
@@ -107,8 +108,7 @@ def _list_documents(path: Path | str, remarks: Remarks) -> Iterator[Section]:
     useful = [each for each in roots if any(each[key] for key in keys) or each["kind"].get_text() == "Probe"]
     if not useful:
         is_config_map = any(each["kind"].get_text() == "ConfigMap" for each in roots)
-        hint = "extract the file from the ConfigMap: kubectl --context CONTEXT -n NAMESPACE get configmap NAME -o jsonpath='{.data.*}'"
-        raise UsageError(f"{path}: expected {EXPECTED}", hint if is_config_map else FROM_HELM)
+        raise UsageError(f"{path}: expected {EXPECTED}", FROM_CONFIG_MAP if is_config_map else FROM_HELM)
     for each in roots:
         if each not in useful:
             each.omit(f"not imported: expected {EXPECTED}")
