@@ -116,7 +116,9 @@ class Engine:
 
     def _guard_logins(self, probes: Iterable[Probe]) -> None:
         secrets = self._resources.secrets
-        for probe in probes if secrets.readings else ():
+        if not secrets.readings:
+            return
+        for probe in probes:
             if references := list_references([probe]):
                 self._guards[probe.id] = LoginGuard(secrets, references, self._resources.servers.may_repeat)
 

@@ -18,7 +18,7 @@ MAX_UNPACKED_BYTES = 15 << 20
 """The limit protects agents from damaged ConfigMaps. Their probers accept requests of 16 MiB."""
 
 
-def pack(text: str) -> str:
+def pack_text(text: str) -> str:
     """Return a document as a value for ``binaryData``."""
     return base64.b64encode(gzip.compress(text.encode(), mtime=0)).decode()
 
@@ -29,10 +29,10 @@ def read(config_map: Mapping[str, Any] | None, key: str, default: str | None = N
     packed = ((config_map or {}).get("binaryData") or {}).get(f"{key}.gz")
     if key in plain or packed is None:
         return str(plain[key] if default is None else plain.get(key) or default)
-    return unpack(packed)
+    return unpack_text(packed)
 
 
-def unpack(packed: str) -> str:
+def unpack_text(packed: str) -> str:
     """Return the document in a value of ``binaryData``. Raise ValueError if it is damaged."""
     stream = zlib.decompressobj(wbits=16 + zlib.MAX_WBITS)
     try:

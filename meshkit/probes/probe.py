@@ -9,10 +9,10 @@ from typing import Any, ClassVar, Protocol
 from meshkit.base.pod.prometheus import Labels
 from meshkit.probes import mechanisms, target_json
 from meshkit.probes.labels import parse_labels
-from meshkit.probes.mechanisms.response import MAX_BYTES
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
 from meshkit.probes.series import Series
+from meshkit.probes.transport.http_fields import MAX_BYTES
 from meshkit.probes.transport.loop import Steps
 
 DEFAULT_TIMEOUT_S = 3.0

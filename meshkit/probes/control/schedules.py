@@ -201,8 +201,8 @@ def read_values(session: AnySession, cluster: Cluster) -> dict[str, Any]:
     values = deepcopy(dict(session.helm(cluster.name).values(SCHEDULE_RELEASE, cluster.namespace)))
     if packed := values.pop("packed", None):
         try:
-            values["probes"] = json.loads(packed_schedule.unpack(packed["probes"]))["probes"]
-            values["wanted"] = packed_schedule.unpack(packed["wanted"])
+            values["probes"] = json.loads(packed_schedule.unpack_text(packed["probes"]))["probes"]
+            values["wanted"] = packed_schedule.unpack_text(packed["wanted"])
         except (ValueError, KeyError, TypeError) as error:
             text = f"can't parse the values of Helm release {SCHEDULE_RELEASE}"
             raise MeshkitError(
@@ -226,7 +226,7 @@ def _pack_if_large(values: dict[str, Any]) -> dict[str, Any]:
     if max(map(len, texts.values())) > packed_schedule.MAX_UNPACKED_BYTES:
         text = f"the schedule has more than {format_size(packed_schedule.MAX_UNPACKED_BYTES)} for one cluster"
         raise UsageError(text, "move long bodies and roots into a Secret, and refer to them")
-    packed = {name: packed_schedule.pack(text) for name, text in texts.items()}
+    packed = {name: packed_schedule.pack_text(text) for name, text in texts.items()}
     return values | {"probes": [], "wanted": "[]", "packed": packed}
 
 

@@ -7,8 +7,9 @@ from collections.abc import Generator
 from typing import Any
 
 from meshkit.base.protocols.http1 import split_list
-from meshkit.probes.mechanisms.response import MAX_BYTES, HttpResponse, create_size_failure
+from meshkit.probes.mechanisms.response import HttpResponse, create_size_failure
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
+from meshkit.probes.transport.http_fields import MAX_BYTES
 from meshkit.probes.transport.loop import Wait, wait_for_next_turn
 
 MAX_INFLATED = 16 << 20

@@ -36,7 +36,7 @@ def exchange(
     record.leave()
     if head.headers.get("connection") != "close":  # the server waits for the next request
         yield from stream.end_sending()
-    return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields, body.is_cut)
+    return HttpResponse(head.status, head.headers, bytes(body.kept), {}, head.fields, is_cut=body.is_cut)
 
 
 def _read_body(stream: ByteStream, parser: ResponseParser, body: Body) -> Generator[Wait, Any, None]:

@@ -42,7 +42,8 @@ def exchange(
             yield wait_for_next_turn()
     record.leave()
     headers = merge_headers(call.headers)
-    return HttpResponse(call.status, headers, bytes(body.kept), merge_headers(call.trailers), call.headers, body.is_cut)
+    trailers = merge_headers(call.trailers)
+    return HttpResponse(call.status, headers, bytes(body.kept), trailers, call.headers, is_cut=body.is_cut)
 
 
 def _process_frames(call: Call, record: Sample) -> bool:

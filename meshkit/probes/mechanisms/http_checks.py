@@ -11,11 +11,11 @@ from typing import Any
 from meshkit.base.redaction.messages import shorten
 from meshkit.probes.mechanisms import compression
 from meshkit.probes.mechanisms.checks import Patterns
-from meshkit.probes.mechanisms.response import MAX_BYTES, HttpResponse, create_size_failure
+from meshkit.probes.mechanisms.response import HttpResponse, create_size_failure
 from meshkit.probes.reasons import ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.transport import searches
-from meshkit.probes.transport.http_fields import TOKEN
+from meshkit.probes.transport.http_fields import MAX_BYTES, TOKEN
 from meshkit.probes.transport.loop import Expired, Steps, Wait
 from meshkit.probes.transport.probe_resources import ProbeResources
 

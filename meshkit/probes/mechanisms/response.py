@@ -7,9 +7,7 @@ from typing import NamedTuple
 
 from meshkit.base.protocols.http1 import Headers
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
-
-MAX_BYTES = 1 << 20
-"""The size of the largest body that a probe without ``max_bytes`` searches."""
+from meshkit.probes.transport.http_fields import MAX_BYTES
 
 
 class HttpResponse(NamedTuple):

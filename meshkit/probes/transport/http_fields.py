@@ -1,4 +1,4 @@
-"""Parse the HTTP headers that users give to probes."""
+"""Parse and format the HTTP headers of probes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ FIELD = re.compile(r"([!#$%&'*+.^_`|~0-9A-Za-z-]+):[ \t]*([^\x00-\x08\x0a-\x1f\x
 
 FRAMING = frozenset({"transfer-encoding", "upgrade", "content-length", "te"})
 """Headers that users can't set, because HTTP/1.1 and HTTP/2 need their own values."""
+
+MAX_BYTES = 1 << 20
+"""The size of the largest body that a probe without ``max_bytes`` searches."""
 
 Fields = tuple[tuple[str, str], ...]
 """Headers with their names as HTTP/1.1 sends them."""
