@@ -65,8 +65,8 @@ def set_schedule(cluster, *rows, **keys):
     cluster.answer = lambda *_: (200, page)
 
 
-def create_row(failing):
-    return ["web.shop", "web.shop", "web", 999.0, 60, failing, failing, 940.0 * bool(failing), "refused", 0.01]
+def create_row(failing, reason="refused"):
+    return ["web.shop", "web.shop", "web", 999.0, 60, failing, failing, 940.0 * bool(failing), reason, 0.01]
 
 
 def set_outcomes(shop, **counts):
@@ -191,6 +191,7 @@ UNMET = dict.fromkeys(("to", "service", "probe", "expectation", "detail"), "text
         ({"rows": [create_row(failing=2)]}, (1, ["scheduled_probes_failing"])),
         ({"rows": [create_row(failing=2)], "tolerated": [["web.shop", "web.shop", "web"]]}, (0, [])),
         ({"unmet": [UNMET]}, (1, ["scheduled_expectation_unmet"])),
+        ({"rows": [create_row(failing=2, reason="unchecked")]}, (0, ["scheduled_probes_degraded"])),
         ({"rows": None}, (3, ["scheduled_probes_failing"])),
     ],
 )

@@ -16,7 +16,7 @@ from meshkit.mesh.consul.names import probe_service
 from meshkit.probes.nodes import diagnosis
 from meshkit.probes.nodes.inventory import NOT_READY, SILENT
 from meshkit.probes.nodes.node_report import NodeReport, describe_untested
-from meshkit.probes.reasons import REASONS
+from meshkit.probes.reasons import REASONS, UNCHECKED
 from meshkit.probes.series import Series
 
 Paths = Mapping[tuple[str, str], Path]
@@ -30,7 +30,7 @@ def _find_failing(observation: Observation) -> Problems:
     found = [*_find_broken_paths(_list_paths(observation), "datacenters" if observation.federation else "clusters")]
     for source, each in results.items():
         for series, last in each.others.items():
-            if last.failing >= MIN_FAILURES:
+            if last.failing >= MIN_FAILURES and last.reason != UNCHECKED:
                 text = f"probe {series.probe} fails ({REASONS.get(last.reason, last.reason)})"
                 found.append(Problem(text, source, subject=f"{source} → {series.target}", since=last.since))
     yield from _add_hint(observation, found, "results")
@@ -68,7 +68,10 @@ def _find_degraded(observation: Observation) -> Problems:
             found.append(_describe_path(path, text))
     for source, results in _select(observation.schedules, AgentResults).items():
         for series, last in results.others.items():
-            if last.is_lossy and last.failing < MIN_FAILURES:
+            if last.reason == UNCHECKED:
+                text = f"probe {series.probe}: {REASONS[UNCHECKED]}"
+                found.append(Problem(text, source, subject=f"{source} → {series.target}", since=last.since))
+            elif last.is_lossy and last.failing < MIN_FAILURES:
                 text = f"{last.loss:.1%} of the {PROTOCOLS.get(series.probe, series.probe)} probes fail"
                 found.append(Problem(text, source, subject=f"{source} → {series.target}"))
     return _add_hint(observation, found, "results")

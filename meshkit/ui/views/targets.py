@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from meshkit.diagnosis.health.paths import MIN_FAILURES, Measurement
-from meshkit.probes.reasons import REASONS
+from meshkit.probes.reasons import REASONS, UNCHECKED
 from meshkit.probes.series import Series
 from meshkit.report.formatting import NOTHING, format_duration, format_share
 from meshkit.report.html.components import SHOWN, section, sign, table
@@ -44,6 +44,8 @@ def _describe(seen: Overview, series: Series, last: Measurement) -> tuple[str, s
     results = seen.clusters[series.source].results
     if results.is_outdated(seen.now):
         return "?", "no current results"
+    if last.reason == UNCHECKED:
+        return "?", REASONS[UNCHECKED]
     if last.failing >= MIN_FAILURES:
         return "✘", f"fails since {clock(last.since)}: {REASONS.get(last.reason, last.reason)}"
     unmet = results.value.unmet if results.value else ()
