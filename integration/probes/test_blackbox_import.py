@@ -51,7 +51,8 @@ def ask_meshkit(result, entries):
         }
         engine = Engine(resources, lambda probe, sample: samples.update({dict(probe.labels)["pair"]: sample}))
         for entry in entries:
-            resources.servers.clear()  # or meshkit would spare the server that greets like SSH
+            for key in [key for key, server in resources.servers.items() if server.protocol]:
+                del resources.servers[key]  # or meshkit would spare the server that greets like SSH
             engine.run([entry.create_probe(entry.get_series("aks"), entry.create_target())], count=1)
     return samples
 

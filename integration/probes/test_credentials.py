@@ -38,7 +38,7 @@ def world(federated):
     made.probe("schedule", "delete", "--yes")
     federated.kubectl(FIRST, "delete", "secret/shop-probe", "job/now", "--ignore-not-found")
     for name in made.names:
-        made.lab.kubectl(name, "delete", "namespace", SHOP, "--wait=false")
+        made.lab.kubectl(name, "delete", "namespace", SHOP)
 
 
 def schedule(world, folder, entries):
