@@ -59,7 +59,7 @@ def convert(paths: Sequence[Path | str]) -> ProbeImport:
     for target in found:
         if target.exporter != found[0].exporter:
             target.section.note(
-                "this target has another exporter, but all clusters probe all targets; choose with from"
+                "another exporter probes this target, but now all clusters do; to select some, add the key from"
             )
         if target.module not in given:
             target.section.omit(

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from meshkit.base.config.wording import describe_unknown
 from meshkit.base.model.federation import is_address
 from meshkit.probes.blackbox import connections, http_modules, other_modules
-from meshkit.probes.blackbox.connections import Options, drop_empty
+from meshkit.probes.blackbox.connections import Options
 from meshkit.probes.blackbox.secret_keys import SecretKeys
 from meshkit.probes.blackbox.sections import Section
 from meshkit.probes.blackbox.targets import Target
@@ -102,4 +102,4 @@ def _hide_secret(url: str, section: Section, keys: SecretKeys) -> Options:
     parts = urlsplit(url)
     secret = url.partition(f"{parts.netloc}/")[2] if is_sent_secret(parts.path) else parts.query
     reference = keys.add(section, parts.hostname or "url", value=secret)
-    return drop_empty({"url": url.removesuffix(secret) + PLACEHOLDER, "secret": reference})
+    return {"url": url.removesuffix(secret) + PLACEHOLDER, "secret": reference}

@@ -9,8 +9,8 @@ from time import monotonic
 from meshkit.probes.reasons import SPARED, ProbeFailed, describe_failure
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference
+from meshkit.probes.transport.backoff import Backoff
 from meshkit.probes.transport.loop import Steps
-from meshkit.probes.transport.pauses import Pause
 from meshkit.probes.transport.secret_values import SecretValues
 
 FIRST_PAUSE_S = 60.0
@@ -26,7 +26,7 @@ class LoginGuard:
     is_trying: bool = False
     """Whether a login is in flight that could be refused. The next probe must wait for its end."""
     _values: list[object] = field(default_factory=list, repr=False)
-    _pause: Pause = field(default_factory=lambda: Pause(FIRST_PAUSE_S))
+    _pause: Backoff = field(default_factory=lambda: Backoff(FIRST_PAUSE_S))
     _refusal: tuple[str, str] = ("", "")
     _is_tried: bool = False
 

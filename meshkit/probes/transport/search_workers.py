@@ -20,8 +20,8 @@ from typing import Any, Protocol, TypeVar
 
 from meshkit.probes.reasons import UNCHECKED, ProbeFailed
 from meshkit.probes.transport import patterns
+from meshkit.probes.transport.backoff import Backoff
 from meshkit.probes.transport.loop import Expired, Wait, wait_until
-from meshkit.probes.transport.pauses import Pause
 
 QUICK_S = 0.01
 MAX_CPU_S = 0.5
@@ -109,7 +109,7 @@ class _History:
 
     check: Check
     worker: _Worker
-    pause: Pause = field(default_factory=lambda: Pause(FIRST_PAUSE_S))
+    pause: Backoff = field(default_factory=lambda: Backoff(FIRST_PAUSE_S))
 
 
 class SearchWorkers:

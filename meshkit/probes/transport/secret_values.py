@@ -16,7 +16,7 @@ from meshkit.base.errors import ForbiddenError, MeshkitError, NotFoundError, Unr
 from meshkit.probes.reasons import NO_CREDENTIALS, SPARED, ProbeFailed, format_one_line
 from meshkit.probes.sample import Sample
 from meshkit.probes.secret_references import SecretReference, check_consent
-from meshkit.probes.transport.pauses import Pause
+from meshkit.probes.transport.backoff import Backoff
 
 RETRY_S = 2.0
 TOKEN_PAUSE_S = 2.0
@@ -49,7 +49,7 @@ class Token:
     error: str = ""
     is_refused: bool = False
     """Whether a target has refused the token."""
-    pause: Pause = field(default_factory=lambda: Pause(TOKEN_PAUSE_S))
+    pause: Backoff = field(default_factory=lambda: Backoff(TOKEN_PAUSE_S))
 
 
 class SecretValues:

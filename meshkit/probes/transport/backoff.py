@@ -8,7 +8,7 @@ MAX_S = 3600.0
 
 
 @dataclass
-class Pause:
+class Backoff:
     """A pause that doubles up to an hour. ``until`` is monotonic time."""
 
     first_s: float
