@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import base64
 import json
-import re
 import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 from urllib.request import Request, urlopen
+
+from ports import reserve_port
 
 from linux_only import require_programs
 
@@ -26,7 +28,7 @@ ARGUMENTS = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 BOX = "const box = document.querySelector('%s').getBoundingClientRect(); return [box.x, box.y, box.width, box.height]"
-STARTED = re.compile(r"started successfully on port (\d+)")
+STARTED = "started successfully"
 
 
 class Browser:
@@ -137,11 +139,13 @@ def browser(profile: Path) -> Iterator[Browser]:
     """Run a browser until the context exits."""
     require_programs("chromedriver", "chromium")
     driver, chromium = shutil.which("chromedriver"), shutil.which("chromium")
-    process = subprocess.Popen([driver, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    port = reserve_port()  # with --port=0, chromedriver chooses one for IPv6, and exits if IPv4 already uses it
+    process = subprocess.Popen([driver, f"--port={port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
     try:
         assert process.stdout
-        ports = (found[1] for line in process.stdout if (found := STARTED.search(line)))
-        root = f"http://127.0.0.1:{next(ports)}/session"
+        output = list(takewhile(lambda line: STARTED not in line, process.stdout))
+        assert process.poll() is None, "".join(output)
+        root = f"http://127.0.0.1:{port}/session"
         options = {"binary": chromium, "args": [*ARGUMENTS, f"--user-data-dir={profile}"]}
         wanted = {"goog:chromeOptions": options, "goog:loggingPrefs": {"browser": "ALL", "performance": "ALL"}}
         opened = call("POST", root, {"capabilities": {"alwaysMatch": wanted}})

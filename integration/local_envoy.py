@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -11,12 +10,6 @@ from pathlib import Path
 
 from meshkit.lab import toolchain
 from meshkit.lab.waiting import wait_until
-
-
-def find_free_port() -> int:
-    """Return a TCP port of loopback that is unused now."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
 
 
 @contextmanager

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 import local_envoy
 import pytest
 from datapath import sockets
+from ports import reserve_port
 
 from charts import rendering
 from linux_only import require_programs
@@ -85,7 +86,7 @@ def start(folder, memory_bytes=4 << 30, image=images.ENVOY, program=None):
     pod = rendering.find(manifests, "Deployment", "consul-mesh-gateway")["spec"]["template"]["spec"]
     with socket.create_server(("127.0.0.1", 0)) as upstream:
         upstream.settimeout(30)
-        gateway = Gateway(local_envoy.find_free_port(), local_envoy.find_free_port(), upstream)
+        gateway = Gateway(reserve_port(), reserve_port(), upstream)
         overlay = pod["containers"][0]["args"][-1].replace("$(MEMORY_LIMIT)", str(memory_bytes))
         overlay = overlay.replace(": 0.0.0.0", ": 127.0.0.1").replace(": 8443", f": {gateway.port}")
         endpoints = [{"lb_endpoints": [{"endpoint": locate(upstream.getsockname()[1])}]}]

@@ -15,6 +15,7 @@ import local_envoy
 import pytest
 import yaml
 from datapath.mesh import CALLER, Authority
+from ports import reserve_port
 
 from charts.rendering import Manifest, Values, find, get_error, meshkit_values, render, with_value
 from meshkit.lab.waiting import wait_until
@@ -57,7 +58,7 @@ def move_to_loopback(config: str, ports: dict[int, int]) -> str:
 @contextmanager
 def run_gateway(folder: Path, memory_bytes: int) -> Iterator[int]:
     """Run a gateway's Envoy, and yield the port of its metrics."""
-    ports = {port: local_envoy.find_free_port() for port in (8443, 19000, 20200)}
+    ports = {port: reserve_port() for port in (8443, 19000, 20200)}
     overlay = render_pod(enable(), GATEWAY)["spec"]["containers"][0]["args"][-1]
     overlay = move_to_loopback(overlay, ports).replace("$(MEMORY_LIMIT)", str(memory_bytes))
     admin = {"address": {"socket_address": {"address": "127.0.0.1", "port_value": ports[19000]}}}
@@ -81,7 +82,7 @@ def server_port(tmp_path: Path) -> Iterator[int]:
     (tmp_path / "tls.pem").write_text("".join(Authority().issue(CALLER).values()))
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "tls.pem")
-    port = local_envoy.find_free_port()
+    port = reserve_port()
     config = render_pod(enable(), SERVER)["spec"]["containers"][-1]["args"][-1].replace("/secrets/agent/value", "token")
     with HTTPServer(("127.0.0.1", 0), RequestEcho) as consul:
         consul.socket = tls.wrap_socket(consul.socket, server_side=True)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import local_envoy
 import pytest
+from ports import reserve_port
 
 from charts.rendering import find, meshkit_values, render, with_value
 from meshkit.lab import toolchain
@@ -83,7 +84,7 @@ def echo(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     config = json.loads(
         find(render("mesh-probe", meshkit_values("mesh-probe")), "ConfigMap", "mesh-probe")["data"]["echo.json"]
     )
-    port = local_envoy.find_free_port()
+    port = reserve_port()
     config["static_resources"]["listeners"][0]["address"]["socket_address"]["port_value"] = port
     with local_envoy.run(tmp_path_factory.mktemp("echo"), config):
         yield port

@@ -10,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import local_envoy
 import pytest
+from ports import reserve_port
 
 from meshkit.base.config.helm_values import merge
 from meshkit.lab.waiting import wait_until
@@ -42,7 +43,7 @@ def serve(port=0):
 
 @contextmanager
 def refuse():
-    yield local_envoy.find_free_port()
+    yield reserve_port()
 
 
 @contextmanager
@@ -75,7 +76,7 @@ def start_sidecar(tmp_path):
     """Return a function that starts Envoy with two targets. It returns a function that sends a request."""
 
     def start(near, far, services=("api",)):
-        port = local_envoy.find_free_port()
+        port = reserve_port()
         host = {"name": "api", "domains": ["*"], "routes": [{"match": {"prefix": "/"}, "route": {"cluster": "api"}}]}
         manager = create_extension(
             "http",

@@ -2,7 +2,8 @@
 
 from collections import defaultdict
 
-from datapath.mesh import CALLER, NAMESPACE, Mesh, create_slice, reserve_port
+from datapath.mesh import CALLER, NAMESPACE, Mesh, create_slice
+from ports import reserve_port
 
 from meshkit.base.model.exposure import Place
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE, STANDARD_ZONE

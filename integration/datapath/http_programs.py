@@ -6,7 +6,8 @@ import sys
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from datapath.mesh import reserve_port, wait_for
+from datapath.mesh import wait_for
+from ports import reserve_port
 
 from linux_only import require_programs
 from meshkit.lab import toolchain

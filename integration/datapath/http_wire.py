@@ -7,7 +7,8 @@ import socket
 import threading
 from contextlib import contextmanager, suppress
 
-from datapath.mesh import WAIT_S, reserve_port
+from datapath.mesh import WAIT_S
+from ports import reserve_port
 
 from meshkit.services.expose.pod.names import ERROR_HEADER
 

@@ -8,9 +8,7 @@ The caller is in aks. Only Kubernetes and Consul are replaced, by the values tha
 
 import json
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager, suppress
@@ -24,6 +22,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from datapath.sockets import WAIT_S
+from ports import reserve_port
 
 from meshkit.base.config import proxy_settings
 from meshkit.base.model.exposure import ExposedPort, Exposure, Place, ProxySettings, Source
@@ -42,22 +41,6 @@ NAMESPACE = "shop"
 CALLER = Place("aks", NAMESPACE)
 PORT_NAMES = ("ADMIN_PORT", "AGENT_PORT", "MESH_PORT", "TUNNEL_PORT", "OVERFLOW_PORT", "LOCAL_PORT", "ALIVE_PORT")
 RELEASED_DRAIN_S = 86400
-_reserved = []
-
-
-def reserve_port():
-    """Return a free port that no outgoing connection and no other test process takes."""
-    while True:
-        port = random.SystemRandom().randrange(22000, 32000)
-        claim = socket.socket(socket.AF_UNIX)
-        try:
-            claim.bind(f"\0meshkit-test-port-{port}")
-            socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            claim.close()
-        else:
-            _reserved.append(claim.detach())
-            return port
 
 
 def wait_for(condition, what):

@@ -7,8 +7,9 @@ import subprocess
 from contextlib import contextmanager
 from functools import cache
 
-from datapath.mesh import WAIT_S, reserve_port, wait_for
+from datapath.mesh import WAIT_S, wait_for
 from datapath.sockets import Server, receive, reset
+from ports import reserve_port
 
 from linux_only import require_programs
 

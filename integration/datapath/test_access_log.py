@@ -9,8 +9,9 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
-from datapath.mesh import Mesh, reserve_port, wait_for
+from datapath.mesh import Mesh, wait_for
 from datapath.sockets import WAIT_S
+from ports import reserve_port
 
 
 class StatusHandler(BaseHTTPRequestHandler):

@@ -5,9 +5,10 @@ from http.client import HTTPException
 from pathlib import Path
 
 import pytest
-from datapath.mesh import CALLER, Mesh, Pod, reserve_port, wait_for
+from datapath.mesh import CALLER, Mesh, Pod, wait_for
 from datapath.sockets import Balancer
 from datapath.web_pods import get, run_pods
+from ports import reserve_port
 
 import meshkit
 from meshkit.services.expose.pod.names import DEFAULT_LIMITS

@@ -9,8 +9,9 @@ from http.client import HTTPConnection
 import pytest
 from datapath import http_programs, jwts
 from datapath.http2_wire import head, open_session
-from datapath.mesh import CALLER, Authority, Mesh, reserve_port, wait_for
+from datapath.mesh import CALLER, Authority, Mesh, wait_for
 from datapath.sockets import WAIT_S, Server, assert_open
+from ports import reserve_port
 
 from meshkit.base.model.exposure import ExposedPort, Member, Place
 

@@ -5,9 +5,10 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
-from datapath.mesh import Mesh, reserve_port, wait_for
+from datapath.mesh import Mesh, wait_for
 from datapath.sockets import WAIT_S
 from datapath.web_pods import HANG, get, run_pods
+from ports import reserve_port
 
 from meshkit.lab.waiting import wait_until
 from meshkit.services.expose.pod.failing_pods import FIRST_REST_S

@@ -3,8 +3,9 @@
 import time
 
 import pytest
-from datapath.mesh import NAMESPACE, Mesh, reserve_port, wait_for
+from datapath.mesh import NAMESPACE, Mesh, wait_for
 from datapath.web_pods import get, run_pods
+from ports import reserve_port
 
 from meshkit.probes.outages.records import AVOIDED_PODS
 from meshkit.probes.pod.outages.proxy_reader import ProxyReader

@@ -4,9 +4,10 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 
 import pytest
-from datapath.mesh import Mesh, reserve_port
+from datapath.mesh import Mesh
 from datapath.sockets import Balancer
 from datapath.web_pods import run_pods
+from ports import reserve_port
 
 from meshkit.services.expose.pod.hop_results import REFUSED, RESET, SILENT
 from meshkit.services.expose.pod.hop_tests import POD_SHARE

@@ -9,7 +9,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from datapath.mesh import WAIT_S, Mesh, reserve_port, wait_for
+from datapath.mesh import WAIT_S, Mesh, wait_for
 from datapath.programs import (
     HOST,
     call_redis,
@@ -22,6 +22,7 @@ from datapath.programs import (
     start,
     start_client,
 )
+from ports import reserve_port
 from protocols.servers import UNPRIVILEGED, USER, create_folder, find_postgres_program
 
 ROWS = 100_000

@@ -5,8 +5,9 @@ import random
 import signal
 
 import pytest
-from datapath.mesh import WAIT_S, reserve_port, wait_for
+from datapath.mesh import WAIT_S, wait_for
 from datapath.programs import HOST, MB, call_redis, expose, get_digest, run, serve, serve_redis, start_client
+from ports import reserve_port
 
 from linux_only import require_programs
 from meshkit.lab import toolchain

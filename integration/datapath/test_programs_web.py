@@ -11,8 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import product
 
 import pytest
-from datapath.mesh import WAIT_S, reserve_port
+from datapath.mesh import WAIT_S
 from datapath.programs import HOST, MB, expose, get_digest, run, serve, start_client
+from ports import reserve_port
 
 CURL = ("curl", "--disable", "--silent", "--show-error", "--fail")
 SIZES_MB = (5, 20, 50)

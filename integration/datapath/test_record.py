@@ -12,10 +12,11 @@ from http.client import HTTPConnection
 import pytest
 from datapath import records
 from datapath.http2_wire import Http2Server, head, open_session
-from datapath.mesh import Mesh, reserve_port, wait_for
+from datapath.mesh import Mesh, wait_for
 from datapath.records import CLIENT, DELAY_S, call, connect, read_record, wait_for_requests
 from datapath.sockets import WAIT_S, reset
 from datapath.web_pods import HANG, run_pods
+from ports import reserve_port
 
 from meshkit.lab import toolchain
 from meshkit.services.expose.pod.recorder import ANSWERED_CONNECTIONS

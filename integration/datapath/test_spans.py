@@ -6,12 +6,13 @@ from http.client import HTTPConnection, parse_headers
 
 import grpc
 import pytest
-from datapath.mesh import Mesh, reserve_port, wait_for
+from datapath.mesh import Mesh, wait_for
 from datapath.sockets import WAIT_S, Server
 from datapath.span_collector import get_attributes, run_collector
 from datapath.web_pods import get, run_pods
 from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider, sampling
+from ports import reserve_port
 
 from meshkit.services.expose.pod.envoy_parts import create_address, create_extension
 from meshkit.services.expose.pod.envoy_tracing import MAX_EXPORTS

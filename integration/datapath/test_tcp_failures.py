@@ -8,8 +8,9 @@ from contextlib import suppress
 from dataclasses import replace
 
 import pytest
-from datapath.mesh import CALLER, WAIT_S, Mesh, reserve_port, wait_for
+from datapath.mesh import CALLER, WAIT_S, Mesh, wait_for
 from datapath.sockets import Server, assert_open, describe, receive, reset
+from ports import reserve_port
 
 from meshkit.base.model.exposure import Place
 from meshkit.services.expose.planning.configs import get_identity

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import grpc
-from datapath.mesh import WAIT_S, reserve_port, wait_for
+from datapath.mesh import WAIT_S, wait_for
 from datapath.programs import HOST, TOOLS_ENVIRONMENT, run, serve
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
+from ports import reserve_port
 
 from linux_only import require_root
 

@@ -10,7 +10,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import partial
 
-from datapath.mesh import Authority, reserve_port
+from datapath.mesh import Authority
+from ports import reserve_port
 from sequences import manifests
 from sequences.caller_program import Caller
 from sequences.loopback_cluster import Cluster

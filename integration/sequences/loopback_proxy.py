@@ -4,7 +4,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.error import HTTPError
 
-from datapath.mesh import TRUST_DOMAIN, Link, Pod, reserve_port, wait_for
+from datapath.mesh import TRUST_DOMAIN, Link, Pod, wait_for
+from ports import reserve_port
 
 import meshkit
 from meshkit.services.expose.pod.names import NEW_PORT_NAME, PROXY, SERVICE_LABEL

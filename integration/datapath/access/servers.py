@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from http.client import HTTPSConnection
 from pathlib import Path
 
-from datapath.mesh import reserve_port
+from ports import reserve_port
 
 from meshkit.base.pod.errors import StatusError
 from meshkit.lab import toolchain

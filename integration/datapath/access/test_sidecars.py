@@ -9,7 +9,8 @@ from contextlib import contextmanager, suppress
 import local_envoy
 import pytest
 from datapath.access.servers import TOKEN, WAIT_S, Consul, wait_for
-from datapath.mesh import read_json, reserve_port
+from datapath.mesh import read_json
+from ports import reserve_port
 
 from meshkit.lab import toolchain
 
