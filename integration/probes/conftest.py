@@ -11,7 +11,7 @@ from federation.mesh import NAMESPACE, Mesh
 from charts.rendering import schedule_values
 from meshkit.clusters.backends.helm import HelmClient
 from meshkit.lab import toolchain
-from meshkit.probes.control import agent_program, schedules
+from meshkit.probes.control import agent_program, schedule_release
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 
 Schedule = Callable[[str, dict[str, Any]], None]
@@ -24,7 +24,7 @@ def schedule(federated: Mesh) -> Iterator[Schedule]:
 
     def install(name: str, values: dict[str, Any]) -> None:
         over = schedule_values(name) | {"archive": agent_program.get_archive_name(), "probes": [], "jobs": []} | values
-        clients[name].install(SCHEDULE_RELEASE, NAMESPACE, schedules.CHART, over, "test")
+        clients[name].install(SCHEDULE_RELEASE, NAMESPACE, schedule_release.CHART, over, "test")
 
     yield install
     for client in clients.values():

@@ -27,7 +27,8 @@ MAX_RETRIES = 5
 RETRY_PAUSE_S = 0.2
 
 NEW_FIELDS = frozenset({"auth", "checks", "client", "rcodes", "route", "starttls", "steps", "tls_versions"})
-OPTIONAL_FIELDS = NEW_FIELDS | {"matches", "redirects", "secret", "ttl", "dont_fragment", "query_class", "iterative"}
+RECENT_FIELDS = frozenset({"secret", "ttl", "dont_fragment", "query_class", "iterative"})
+OPTIONAL_FIELDS = NEW_FIELDS | RECENT_FIELDS | {"matches", "redirects"}
 """Fields of targets that some released agents refuse. JSON contains them only if they are set."""
 
 AGENT_LEVEL = 1
@@ -55,7 +56,7 @@ class ProbeTarget(Protocol):
         """
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class Probe:
     """A target with a schedule and expectations."""
 

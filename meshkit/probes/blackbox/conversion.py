@@ -71,7 +71,7 @@ def convert(paths: Sequence[Path | str]) -> ProbeImport:
         each.target.section.omit(f"not imported: a schedule has at most {probe_budget.MAX_SERIES} entries")
     del made[probe_budget.MAX_SERIES :]
     text = _format(made, is_incomplete=bool(remarks.omissions)) if made else ""
-    secrets = tuple(key for key in keys.found.values() if key.name in text)
+    secrets = keys.list_used([each.fields for each in made])
     return ProbeImport(text, len(made), tuple(sorted(remarks.omissions)), tuple(sorted(remarks.differences)), secrets)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from meshkit.probes.blackbox.sections import Section
@@ -46,6 +47,11 @@ class SecretKeys:
             self.found[path, value] = SecretKey(chosen, f"{section.file}:{section.line}", path, value)
         return {"secret": NAME, "key": self.found[path, value].name}
 
+    def list_used(self, options: object) -> tuple[SecretKey, ...]:
+        """Return the keys to which options refer, at any depth."""
+        names = set(_find_names(options))
+        return tuple(key for key in self.found.values() if key.name in names)
+
     def add_value(self, section: Section) -> Reference:
         """Return the reference to a section's text."""
         return self.add(section, value=section.get_text())
@@ -66,3 +72,11 @@ class SecretKeys:
         """Return the text of ``KEY``, or the reference for ``KEY_file``."""
         path = parent[f"{key}_file"]
         return parent[key].get_text() or (self.add_file(path) if path else "")
+
+
+def _find_names(value: object) -> Iterator[str]:
+    if isinstance(value, dict) and value.get("secret") == NAME and "key" in value:
+        yield value["key"]
+    elif isinstance(value, dict | list | tuple):
+        for part in value.values() if isinstance(value, dict) else value:
+            yield from _find_names(part)

@@ -11,10 +11,10 @@ from meshkit.clusters.session import AnySession
 from meshkit.probes import target_json
 from meshkit.probes.control import agent_reader
 from meshkit.probes.evaluation import expect
-from meshkit.probes.probe import AGENT_LEVEL, NEW_FIELDS, Probe
+from meshkit.probes.probe import AGENT_LEVEL, NEW_FIELDS, RECENT_FIELDS, Probe
 from meshkit.probes.probe_spec import ProbeSpec
 
-RECENT_KEYS = frozenset({"exists", "optional", "ttl", "dont_fragment", "query_class", "iterative"})
+RECENT_CHECK_KEYS = frozenset({"exists", "optional"})
 OLD_OAUTH2_KEYS = frozenset({"token_url", "client_id", "client_secret", "scopes", "parameters", "roots"})
 LARGE_SCHEDULE = "a schedule of this size"
 
@@ -52,9 +52,9 @@ def check_size(session: AnySession, cluster: Cluster, *, is_packed: bool) -> Non
 
 def _find_recent(target: Mapping[str, Any]) -> Iterator[str]:
     """Yield the options of a target that agents before ``AGENT_LEVEL`` 1 reject."""
-    yield from (key for key in (*RECENT_KEYS, "secret") if target.get(key))
+    yield from (key for key in RECENT_FIELDS if target.get(key))
     for check in target.get("checks", ()):
-        yield from RECENT_KEYS.intersection(check)
+        yield from RECENT_CHECK_KEYS.intersection(check)
         if "https" in check and "hop" in check:
             yield "https with hop"
     if oauth2 := target.get("auth", {}).get("oauth2"):

@@ -10,16 +10,14 @@ import json
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from copy import deepcopy
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any
 
 from meshkit.base import denials
-from meshkit.base.errors import MeshkitError, UsageError
+from meshkit.base.errors import MeshkitError
 from meshkit.base.files import formats
-from meshkit.base.files.inputs import format_size
 from meshkit.base.model.deletions import Deletion
 from meshkit.clusters import deletion_plans
 from meshkit.clusters.backends.base.kube import Manifest, Ref
@@ -28,7 +26,7 @@ from meshkit.clusters.session import AnySession
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.probes import packed_schedule, target_json
-from meshkit.probes.control import agent_reader, agent_versions, nearby, probe_agent
+from meshkit.probes.control import agent_reader, agent_versions, nearby, probe_agent, schedule_release
 from meshkit.probes.control.agent_names import AGENT_PORT, PROBE_RELEASE, PROBE_SELECTOR, SCHEDULE_RELEASE
 from meshkit.probes.control.agent_reader import read_schedule_map
 from meshkit.probes.control.command_records import record_command
@@ -43,10 +41,6 @@ from meshkit.probes.probe_spec import CRON_JOB_FROM_S, LAYER_PROBES, OPTIONAL_KE
 from meshkit.probes.series import Series
 
 TASK = "schedule"
-CHART = helm_releases.get_charts_directory() / "mesh-probe-schedule"
-WINDOW_S = 60
-"""The default of the chart's ``windowSeconds``."""
-
 JOB_COUNT = 20
 JOB_INTERVAL_S = 1.0
 MINUTES_PER_HOUR = 60
@@ -188,46 +182,7 @@ def create_release(
     if secrets := _list_secrets(probe for probe in probes if probe.interval_s >= CRON_JOB_FROM_S):
         given = {**given, "jobSecrets": secrets}
     values = {**given, "probes": loop, "jobs": jobs, "wanted": json.dumps(chosen, sort_keys=True), "netRaw": raw}
-    return wrap_values(values)
-
-
-def wrap_values(values: dict[str, Any]) -> ReleaseSpec:
-    """Return the schedule's Helm release for these values. Compress a large schedule."""
-    return ReleaseSpec(SCHEDULE_RELEASE, CHART, _pack_if_large(values))
-
-
-def read_values(session: AnySession, cluster: Cluster) -> dict[str, Any]:
-    """Return a copy of the values of a cluster's schedule, without compression."""
-    values = deepcopy(dict(session.helm(cluster.name).values(SCHEDULE_RELEASE, cluster.namespace)))
-    if packed := values.pop("packed", None):
-        try:
-            values["probes"] = json.loads(packed_schedule.unpack_text(packed["probes"]))["probes"]
-            values["wanted"] = packed_schedule.unpack_text(packed["wanted"])
-        except (ValueError, KeyError, TypeError) as error:
-            text = f"can't parse the values of Helm release {SCHEDULE_RELEASE}"
-            raise MeshkitError(
-                text, "replace the schedule: meshkit probe schedule -f probes.yaml", scope=cluster.name
-            ) from error
-    return values
-
-
-def _pack_if_large(values: dict[str, Any]) -> dict[str, Any]:
-    document = {
-        "probes": values.get("probes", []),
-        "window_s": values.get("windowSeconds", WINDOW_S),
-        "outages": values.get("outages", {}),
-    }
-    texts = {
-        "probes": json.dumps(document, sort_keys=True, separators=(",", ":")),
-        "wanted": values.get("wanted", "[]"),
-    }
-    if sum(map(len, texts.values())) <= packed_schedule.MAX_PLAIN_BYTES:
-        return values
-    if max(map(len, texts.values())) > packed_schedule.MAX_UNPACKED_BYTES:
-        text = f"the schedule has more than {format_size(packed_schedule.MAX_UNPACKED_BYTES)} for one cluster"
-        raise UsageError(text, "move long bodies and roots into a Secret, and refer to them")
-    packed = {name: packed_schedule.pack_text(text) for name, text in texts.items()}
-    return values | {"probes": [], "wanted": "[]", "packed": packed}
+    return schedule_release.wrap_values(values)
 
 
 def _list_secrets(probes: Iterable[Probe]) -> list[str]:

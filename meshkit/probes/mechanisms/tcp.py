@@ -16,7 +16,7 @@ from meshkit.probes.transport.probe_resources import ProbeResources
 from meshkit.probes.transport.route import Route
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, slots=True)
 class TcpTarget:
     """A host name or address, a port, and what to send and to expect."""
 

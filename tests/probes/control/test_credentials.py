@@ -100,7 +100,7 @@ def test_recent_options_and_large_schedule_need_current_agent(mesh, monkeypatch)
     monkeypatch.setattr(agent_reader, "read_page", lambda *_: {"secrets": 0, "level": 1})
     mesh_schedules.deploy_schedule(context, create_large_schedule())
     assert "packed" in mesh.wan.helms["aks"].values(schedules.SCHEDULE_RELEASE, "consul")
-    assert len(schedules.read_values(context, context.get_cluster("aks"))["probes"]) == 2000
+    assert len(schedule_release.read_values(context, context.get_cluster("aks"))["probes"]) == 2000
     assert schedules.read_schedules(context)["aks"].wanted == create_large_schedule().entries
 
 

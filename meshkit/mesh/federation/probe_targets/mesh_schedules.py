@@ -22,7 +22,7 @@ from meshkit.mesh.federation.datacenter_values import schedule_values
 from meshkit.mesh.federation.install import releases
 from meshkit.mesh.federation.probe_targets import targets
 from meshkit.mesh.federation.probe_targets.mesh_discovery import discover_mesh
-from meshkit.probes.control import agent_program, agent_reader, probe_agent, schedules
+from meshkit.probes.control import agent_program, agent_reader, probe_agent, schedule_release, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
 from meshkit.probes.pod.gateway_targets import is_for_gateway
@@ -81,17 +81,16 @@ def update_ca(context: Context, task: str, dc: Datacenter, trusted: str) -> None
     """Make a datacenter's scheduled requests to its Consul servers trust these CA certificates."""
     if agent_reader.read_schedule_map(context, dc) is None:
         return
-    found = schedules.read_values(context, dc)
+    found = schedule_release.read_values(context, dc)
     probes = [probe for part in (found, *found.get("jobs", ())) for probe in part.get("probes", ())]
     requests = [probe["target"] for probe in probes if probe["target"].get("connect_host") == SERVER_API]
     for target in requests:
         target["roots"] = trusted
     if requests:
-        if found.get("jobs") or found.get(
-            "nodes"
-        ):  # an older program can't read the configuration that this chart writes
+        # An older program can't read the configuration that this chart writes.
+        if found.get("jobs") or found.get("nodes"):
             found["archive"] = probe_agent.ensure_archive(context, dc)
-        helm_releases.install(context, task, dc, schedules.wrap_values(found))
+        helm_releases.install(context, task, dc, schedule_release.wrap_values(found))
 
 
 def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | None:
@@ -103,7 +102,7 @@ def find_address_update(context: Context, dc: Datacenter) -> dict[str, Any] | No
     has_old_program = FOLLOWS_GATEWAYS not in (get_value(found, "metadata.annotations") or {})
     if found is None or (dc.has_keeper and not has_old_program):
         return None
-    installed = schedules.read_values(context, dc)
+    installed = schedule_release.read_values(context, dc)
     values = deepcopy(installed)
     parts = (values.get("nodes") or {}, *values.get("jobs", ()))
     if not dc.has_keeper:
@@ -134,7 +133,7 @@ def follow_gateways(context: Context, task: str, dc: Datacenter) -> None:
         context.observe(Note(text, dc.name))
         return
     values["archive"] = probe_agent.ensure_archive(context, dc)
-    helm_releases.install(context, task, dc, schedules.wrap_values(values))
+    helm_releases.install(context, task, dc, schedule_release.wrap_values(values))
 
 
 def remove_schedule(context: Context) -> bool:

@@ -15,7 +15,7 @@ from meshkit.mesh.consul.intention_owners import SCHEDULE
 from meshkit.mesh.consul.values import upstream_ports
 from meshkit.mesh.federation.config_entries import temporary_intentions
 from meshkit.mesh.federation.context import Context
-from meshkit.probes.control import agent_reader, probe_agent, schedules
+from meshkit.probes.control import agent_reader, probe_agent, schedule_release, schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.evaluation.layers import MESH
 from meshkit.probes.mechanisms.echo import EchoTarget
@@ -55,7 +55,7 @@ def _prune_cluster(context: Context, dc: Datacenter, removed: Collection[str]) -
     if agent_reader.read_schedule_map(context, dc) is None:
         return set()
     helm = context.helm(dc.name)
-    installed = schedules.read_values(context, dc)
+    installed = schedule_release.read_values(context, dc)
     values = deepcopy(installed)
     try:
         dropped = _drop_probes(values, removed)
@@ -67,7 +67,7 @@ def _prune_cluster(context: Context, dc: Datacenter, removed: Collection[str]) -
     if values != installed or is_interrupted:
         if values.get("jobs") or values.get("nodes"):  # an older program can't read what this chart writes
             values["archive"] = probe_agent.ensure_archive(context, dc)
-        helm_releases.install(context, schedules.TASK, dc, schedules.wrap_values(values))
+        helm_releases.install(context, schedules.TASK, dc, schedule_release.wrap_values(values))
     return dropped
 
 
