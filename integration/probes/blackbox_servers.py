@@ -8,8 +8,8 @@ import socket
 from datetime import timedelta
 
 import dns.rrset
-from datapath.mesh import reserve_port
 from datapath.programs import HOST, serve
+from ports import reserve_port
 from protocols.servers import serve_postgres
 
 from probes import responders

@@ -9,17 +9,21 @@ import pytest
 import yaml
 from bench import probers
 from datapath.programs import HOST, serve
+from probes.blackbox_pairs import Pair
 from probes.blackbox_servers import Servers
 from protocols.servers import create_folder
 
 from linux_only import require_programs
 from meshkit import Fleet
+from probes import blackbox_imports
 
 pytestmark = pytest.mark.long
 
 TEXT = Path(__file__).with_name("blackbox_cases.yaml").read_text()
 GUIDE = Path(__file__).parents[2] / "docs/guides/blackbox-exporter.md"
 TIMEOUT = "4s"
+INCOMPLETE_IMPORTS = ("http_json_cel_match", "icmp_example")
+"""The import reports that it leaves out CEL and source addresses."""
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +42,10 @@ def servers():
         options = (f"--config.file={file}", f"--web.listen-address={HOST}:{port}")
         stack.enter_context(serve(port, "env", f"SSL_CERT_FILE={made.folder}/ca", program, *options))
         yield made
+
+
+def add_host(target):
+    return re.sub(r"(^|//)(\d+)(/|$)", rf"\g<1>{HOST}:\2\3", target)
 
 
 def ask_blackbox(servers, module, target):
@@ -66,7 +74,20 @@ def test_verdicts_agree(servers, name):
     expected |= {target: (True, reason) for target, reason in case.get("stricter", {}).items()}
     found = {}
     for short in expected:
-        target = re.sub(r"(^|//)(\d+)(/|$)", rf"\g<1>{HOST}:\2\3", short)
+        target = add_host(short)
         found[short] = ask_blackbox(servers, name, target), ask_meshkit(servers, case["meshkit"], target)
     assert found == expected
     assert len(case["broken"]) >= 2
+
+
+@pytest.mark.parametrize("name", yaml.safe_load(TEXT))
+def test_imported_module_gives_same_verdicts(servers, name, tmp_path):
+    case = yaml.safe_load(servers.fill(TEXT))[name]
+    module = {"prober": next(iter(case["blackbox"])), **case["blackbox"]}
+    targets = [*case["working"], *case["broken"]]
+    pairs = {f"m{number}": Pair(module, add_host(target), None) for number, target in enumerate(targets)}
+    result, entries = blackbox_imports.import_pairs(pairs, tmp_path, TIMEOUT)
+    assert bool(result.omissions) == (name in INCOMPLETE_IMPORTS)
+    if not result.omissions:
+        samples = blackbox_imports.ask_meshkit(result, entries)
+        assert [target for key, target in zip(pairs, targets, strict=True) if samples[key].ok] == case["working"]

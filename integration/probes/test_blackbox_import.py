@@ -1,60 +1,13 @@
 """Import generated modules, run blackbox_exporter and meshkit against the same servers, and compare the verdicts."""
 
 from collections import Counter
-from contextlib import ExitStack, closing
-from pathlib import Path
-from urllib.parse import urlencode
+from contextlib import ExitStack
 
 import pytest
-import yaml
-from bench import probers
-from datapath.mesh import reserve_port
-from datapath.programs import HOST, serve
-from probes.blackbox_pairs import SECRET, Pairs
-
-from meshkit import Fleet
-from meshkit.probes.engine import Engine
-from meshkit.probes.specs import probes
-from meshkit.probes.transport.probe_resources import ProbeResources
-
-
-def import_pairs(pairs, folder):
-    """Return the import and the entries of its probes.yaml. The label pair names each entry's module."""
-    modules = {name: pair.module | {"timeout": "20s"} for name, pair in pairs.items()}
-    groups = [{"targets": [pair.target], "labels": {"pair": name}} for name, pair in pairs.items()]
-    rules = [
-        {"source_labels": ["__address__"], "target_label": "__param_target"},
-        {"source_labels": ["pair"], "target_label": "__param_module"},
-    ]
-    job = {"job_name": "a", "metrics_path": "/probe", "scrape_timeout": "30s", "static_configs": groups}
-    (folder / "blackbox.yml").write_text(yaml.safe_dump({"modules": modules}))
-    (folder / "prometheus.yml").write_text(yaml.safe_dump({"scrape_configs": [job | {"relabel_configs": rules}]}))
-    result = Fleet().import_probes(folder / "blackbox.yml", folder / "prometheus.yml", secrets=folder / "secrets")
-    (folder / "probes.yaml").write_text(result.text)
-    return result, probes.load(folder / "probes.yaml", ["aks"]).entries
-
-
-def ask_blackbox(pairs, folder):
-    port = reserve_port()
-    options = (f"--config.file={folder}/blackbox.yml", f"--web.listen-address={HOST}:{port}", "--log.level=error")
-    with serve(port, probers.build("blackbox_exporter"), *options, "--log.prober=error"):
-        queries = {name: urlencode({"module": name, "target": pair.target}) for name, pair in pairs.items()}
-        url = f"http://{HOST}:{port}/probe"
-        return {name: "probe_success 1\n" in probers.read(f"{url}?{query}") for name, query in queries.items()}
-
-
-def ask_meshkit(result, entries):
-    samples = {}
-    with closing(ProbeResources()) as resources:
-        resources.secrets.readings = {
-            f"key {key.name} of Secret {key.secret}": {"value": Path(key.path).read_text()} for key in result.secrets
-        }
-        engine = Engine(resources, lambda probe, sample: samples.update({dict(probe.labels)["pair"]: sample}))
-        for entry in entries:
-            for key in [key for key, server in resources.servers.items() if server.protocol]:
-                del resources.servers[key]  # or meshkit would spare the server that greets like SSH
-            engine.run([entry.create_probe(entry.get_series("aks"), entry.create_target())], count=1)
-    return samples
+from datapath.programs import HOST
+from probes.blackbox_imports import ask_blackbox, ask_meshkit, import_pairs
+from probes.blackbox_pairs import SECRET, Pair, Pairs
+from protocols.servers import serve_grpc
 
 
 @pytest.mark.parametrize("seeds", [range(300), pytest.param(range(300, 2000), marks=pytest.mark.long)], ids=len)
@@ -84,3 +37,14 @@ def test_verdicts_agree_unless_import_has_reported_difference(tmp_path, seeds):
     print(*lines, *unexplained, sep="\n")  # noqa: T201 - docs/reference/tested.md has these counts
     assert not unexplained
     assert min(counts["both pass"], counts["both fail"]) > len(seeds) / 4
+
+
+def test_verdicts_of_grpc_agree(tmp_path):
+    module = {"prober": "grpc", "grpc": {"preferred_ip_protocol": "ip4"}}
+    with ExitStack() as stack:
+        ports = {state or "none": stack.enter_context(serve_grpc(state)) for state in ("SERVING", "NOT_SERVING", "")}
+        pairs = {name: Pair(module, f"{HOST}:{port}", None) for name, port in ports.items()}
+        pairs["unknown"] = Pair({"prober": "grpc", "grpc": {"service": "other"}}, pairs["SERVING"].target, None)
+        samples = ask_meshkit(*import_pairs(pairs, tmp_path))
+        assert {name: sample.ok for name, sample in samples.items()} == ask_blackbox(pairs, tmp_path)
+    assert [name for name, sample in samples.items() if sample.ok] == ["SERVING"]

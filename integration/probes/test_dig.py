@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import dns.flags
 import dns.message
 import dns.rrset
 import pytest
@@ -89,3 +90,23 @@ def test_answers_agree(records: int, change: Change, reason: str) -> None:
 def test_questions_agree(name: str, kind: str) -> None:
     with _serve(1, bytes) as port:
         assert _compare(name, kind, port) == "ok"
+
+
+@pytest.mark.parametrize(
+    ("fields", "flags"), [({}, []), ({"query_class": "CH"}, ["-c", "CH"]), ({"iterative": True}, ["+norecurse"])]
+)
+def test_class_and_recursion_agree(fields, flags):
+    asked = []
+
+    def answer(endpoint, data, sender):
+        query = dns.message.from_wire(data)
+        asked.append((query.question[0].to_text(), dns.flags.RD in query.flags))
+        endpoint.sendto(dns.message.make_response(query).to_wire(), sender)
+
+    require_programs("dig")
+    with server(answer) as port:
+        command = ["dig", "-r", "@127.0.0.1", "-p", str(port), f"+timeout={TIMEOUT_S}", "-t", "TXT", *flags]
+        subprocess.check_output([*command, "-q", "a.test"])
+        observe(DnsTarget("a.test", "TXT", "127.0.0.1", port, **fields), timeout_s=TIMEOUT_S)
+    theirs, ours = asked
+    assert ours == theirs

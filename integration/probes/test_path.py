@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from collections.abc import Iterator
 from typing import Any
 
@@ -49,6 +50,23 @@ def test_each_hop_has_name_and_round_trip(path: Row, method: str, version: str) 
 def test_target_without_route_is_unreachable(path: Row) -> None:
     sample = observe(path, "IcmpTarget('10.98.0.1')")
     assert (sample["reason"], sample["rtt_s"]) == ("unreachable", None)
+
+
+@pytest.mark.parametrize("version", ["4", "6"])
+@pytest.mark.parametrize(
+    ("options", "flags", "works"),
+    [
+        ("ttl=1", "-t1", False),
+        ("ttl=2", "-t2", True),
+        ("size=1420, dont_fragment=True", "-s1420 -Mdo", False),
+        ("size=1300, dont_fragment=True", "-s1300 -Mdo", True),
+    ],
+)
+def test_options_of_icmp_work_like_those_of_ping(path, version, options, flags, works):
+    path.narrow(1400)
+    ping = ["ip", "netns", "exec", NAMES[0], "ping", "-c1", "-W20", *flags.split(), TARGET[version]]
+    assert (subprocess.run(ping, capture_output=True, check=False).returncode == 0) == works
+    assert (observe(path, f"IcmpTarget({TARGET[version]!r}, {options})")["reason"] == "ok") == works
 
 
 @pytest.mark.parametrize("version", ["4", "6"])

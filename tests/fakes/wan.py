@@ -29,6 +29,7 @@ from meshkit.mesh.consul.config_entries import find_matching_intention, intentio
 from meshkit.mesh.pki import inspect
 from meshkit.probes import packed_schedule
 from meshkit.probes.control.agent_names import AGENT_PORT
+from meshkit.probes.probe import AGENT_LEVEL
 
 _INDEX = itertools.count(10)
 MANAGEMENT = "global-management"
@@ -296,7 +297,7 @@ class FakeWan:
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))
         text = packed_schedule.read(found, packed_schedule.PROBES, "")
         schedule = {"digest": hashlib.sha256(text.encode()).hexdigest()[:12] if text else "", "rejected": {}}
-        return 200, json.dumps({"ok": True, "schedule": schedule, "webhook": {}})
+        return 200, json.dumps({"ok": True, "level": AGENT_LEVEL, "schedule": schedule, "webhook": {}})
 
     def _mesh_path(self, source: str, target: str) -> bool:
         """Return whether both gateways are usable, in both directions of the link."""

@@ -18,6 +18,7 @@ from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.probe_targets import mesh_schedules, schedule_pruning
 from meshkit.mesh.federation.removal import datacenter_removal
+from meshkit.probes import packed_schedule
 from meshkit.probes.control import schedules
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.node_control import node_schedules
@@ -26,6 +27,7 @@ from meshkit.probes.outages.settings import Webhook
 from meshkit.probes.pod.outages.recorder import Recorder
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import SecretReference
+from probes.authority import Authority
 
 CLOUDS = ProbeSpec("clouds")
 NIGHTLY = ProbeSpec("nightly", every_s=3600.0)
@@ -67,6 +69,23 @@ def notes(world: FakeFederation) -> list[str]:
     return [event.text for event in world.events if isinstance(event, Note) and "schedule" in event.text]
 
 
+@pytest.fixture(params=[packed_schedule.MAX_PLAIN_BYTES, 0], ids=["plain", "compressed"])
+def any_size(request, monkeypatch):
+    monkeypatch.setattr(packed_schedule, "MAX_PLAIN_BYTES", request.param)
+
+
+@pytest.mark.usefixtures("any_size")
+def test_new_ca_reaches_scheduled_requests(three: FakeFederation) -> None:
+    context = three.context()
+    schedule(context, CLOUDS, NIGHTLY, DATABASE)
+    trusted = Authority().root
+    mesh_schedules.update_ca(context, schedules.TASK, context.get_cluster("aks"), trusted)
+    found = schedules.read_schedules(context)["aks"]
+    assert [probe.target.roots for probe in found.probes if probe.series.probe == "rpc"] == [trusted] * 4
+    assert found.wanted == (CLOUDS, NIGHTLY, DATABASE)
+
+
+@pytest.mark.usefixtures("any_size")
 def test_removal_drops_probes_and_intentions(three: FakeFederation) -> None:
     schedule(three.context(), CLOUDS, NIGHTLY, DATABASE)
     leave(three, "eks")
