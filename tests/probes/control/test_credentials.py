@@ -8,7 +8,7 @@ import pytest
 from meshkit import Fleet
 from meshkit.base.errors import UsageError
 from meshkit.mesh.federation.probe_targets import mesh_schedules
-from meshkit.probes.control import agent_reader, credentials, schedules, sources
+from meshkit.probes.control import agent_reader, credentials, schedule_release, schedules, sources
 from meshkit.probes.pod.run_input import RunInput
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
 from meshkit.probes.secret_references import CONSENT, SecretReference
