@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 
 from meshkit.api import exposing
 from meshkit.api.results import Result
@@ -15,6 +16,8 @@ from meshkit.base.model.changes import StepResult
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters import clients, deletion_plans
+from meshkit.clusters.concurrent_calls import call_together
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.federation import deadlines, lock, node_loss, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -57,19 +60,25 @@ def federate(  # noqa: PLR0913 - the options of the command
     # Raise errors of new clusters now. An existing cluster that is lost must not prevent renewals in the others.
     clients.open_clusters(tuple(dc for dc in wanted.datacenters if dc.name not in members))
     with caller.connect(wanted, found.state) as opened:
-        context = keep_release_series(defaults.resolve_defaults(opened)).with_order(canary, parallel)
-        for dc in wanted.datacenters:
-            if dc.context not in found.named:
-                caller.observe(Note("not named in this command; stays in the federation", dc.name))
-        context, exposed = exposing.add_requests(caller, context, wanted.expose)
-        context = preflight.prepare(context)
-        observer_installation.check_clusters(context)
-        ending = removal.find_unwanted(context)
-        deletions = [*dropped_objects.list_deletions(context), *removal.list_deletions(context, ending)]
-        deletions += observer_removal.list_deletions(context, observer_removal.find_unwanted(context))
+        with shared_reads.shared(opened.clock):
+            context = keep_release_series(defaults.resolve_defaults(opened)).with_order(canary, parallel)
+            for dc in wanted.datacenters:
+                if dc.context not in found.named:
+                    caller.observe(Note("not named in this command; stays in the federation", dc.name))
+            context, exposed = exposing.add_requests(caller, context, wanted.expose)
+            context = preflight.prepare(context)
+            observer_installation.check_clusters(context)
+            ending, unwanted_observers, dropped, clusters = call_together(
+                partial(removal.find_unwanted, context),
+                partial(observer_removal.find_unwanted, context),
+                partial(dropped_objects.list_deletions, context),
+                partial(_format_clusters, context),
+            )
+            deletions = [*dropped, *removal.list_deletions(context, ending)]
+            deletions += observer_removal.list_deletions(context, unwanted_observers)
 
         def ask() -> None:
-            caller.say(_format_clusters(context))
+            caller.say(clusters)
             if is_ambiguous and not dry_run:
                 caller.confirm(f"join these {len(wanted.datacenters)} clusters in federation {wanted.name}?")
             elif ending and not dry_run:
@@ -112,18 +121,23 @@ def _run(context: Context, shared: bytes | None) -> Result:
         leftovers.report_installation(context),
         node_loss.watch(held) as locked,
     ):
-        results = runner.run(locked, exposing.add_step(locked, STEPS))
+        run = runner.run_again if context.state.ca_certificate() else runner.run
+        results = run(locked, exposing.add_step(locked, STEPS))
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))
             context.observe(Note("stored the encrypted CA key in this cluster", context.federation.primary.name))
-    get_chart(context.federation).application_pods.report_missing_sidecars(context)
-    return create_result(context, results)
+    report_missing_sidecars = get_chart(context.federation).application_pods.report_missing_sidecars
+    result: Result
+    _, result = call_together(partial(report_missing_sidecars, context), partial(create_result, context, results))
+    return result
 
 
 def create_result(context: Context, steps: tuple[StepResult, ...]) -> Result:
     """Return the result of ``federate``'s steps, with the gateways' addresses and the next deadline."""
-    gateways = releases.get_gateway_addresses(context) or {}
-    return Result(context.federation, steps, gateways, deadline=deadlines.find_deadline(context))
+    gateways, deadline = call_together(
+        partial(releases.get_gateway_addresses, context), partial(deadlines.find_deadline, context)
+    )
+    return Result(context.federation, steps, gateways or {}, deadline=deadline)
 
 
 def render(

@@ -9,6 +9,7 @@ from meshkit.api import program_versions
 from meshkit.api.results import CheckReport
 from meshkit.base.model.federation_state import FederationState
 from meshkit.clusters.concurrent_calls import call_together
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.diagnosis.health import reader
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.trace import issues
@@ -18,9 +19,10 @@ from meshkit.mesh.federation.state import unfinished
 
 def read_status(context: Context) -> FederationState:
     """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
-    observation, programs = call_together(
-        partial(reader.read_federation, context), partial(program_versions.read, context, context.clusters)
-    )
+    with shared_reads.shared(context.clock):
+        observation, programs = call_together(
+            partial(reader.read_federation, context), partial(program_versions.read, context, context.clusters)
+        )
     observation.require_permissions()
     state = evaluate(observation)
     return replace(

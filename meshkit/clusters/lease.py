@@ -21,6 +21,7 @@ from meshkit.base.kubernetes import MANAGED, create_namespace
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.clusters.wrappers.composition import GuardedHelms, GuardedKubes, Guards
 
 DURATION = timedelta(seconds=60)
@@ -62,7 +63,7 @@ class Lease:
 
     def require(self) -> None:
         """Acquire the lease, or check that this run still holds it."""
-        with self._lock:
+        with self._lock, shared_reads.unshared():
             now = self._session.clock.now()
             # The clock also shows the time in which the machine was suspended.
             if self._confirmed and abs(now - self._confirmed).total_seconds() < 2 * RENEW_S:

@@ -18,6 +18,7 @@ from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.pod_problems import PLAIN_PODS, PodRules
 from meshkit.clusters.pods import PodWatcher
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.clusters.wrappers.composition import GuardedHelms, GuardedKubes, Guards
 
 # Shortest and longest pause between two checks of a condition, in seconds.
@@ -120,7 +121,8 @@ class Session(Generic[C]):
             for name in pods or ():
                 self.installs.is_running(name)  # raises helm's error
             try:
-                reason = pending()
+                with shared_reads.unshared():
+                    reason = pending()
             except UnreachableError as error:
                 reason = error.text
             if not reason:

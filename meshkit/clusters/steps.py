@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Generic, TypeVar
 
 from meshkit.base.errors import CombinedError, ElectionError, MeshkitError
-from meshkit.base.events import Finished, Note, Started, TaskFailed
+from meshkit.base.events import Event, Finished, Note, Started, TaskFailed
 from meshkit.base.model.changes import Change, StepResult
+from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.session import AnySession
+from meshkit.clusters.wrappers import shared_reads
 
 ELECTION_S = 60.0
 """Maximum seconds for which a step starts again after it has first met an election. One election takes up to 10 s."""
@@ -37,19 +40,64 @@ class Step(Generic[S]):
     """Return what to append to ``result`` if the step has skipped a part of its work."""
 
 
-def run_steps(session: S, steps: Sequence[Step[S]]) -> tuple[StepResult, ...]:
-    """Run the steps in order. A failure does not undo earlier changes."""
+class _Planner(Generic[S]):
+    """Makes the plans of some steps at the same time, because each needs many round trips.
+
+    These plans apply only until a step changes something. Then each step makes its own plan.
+    """
+
+    def __init__(self, session: S, together: Sequence[Step[S]]) -> None:
+        self._session = session
+        self._waiting = together
+        self._events: dict[str, list[Event]] = {step.name: [] for step in together}
+        self._plans: dict[str, tuple[Change, ...]] = {}
+        self._errors: dict[str, MeshkitError] = {}
+
+    def plan(self, step: Step[S]) -> tuple[Change, ...]:
+        """Return a step's changes, and report the events of its plan."""
+        if self._waiting:
+            self._plan_together()
+        if step.name not in self._plans and step.name not in self._errors:
+            with shared_reads.shared(self._session.clock):
+                return step.plan(self._session)
+        for event in self._events[step.name]:
+            self._session.observe(event)
+        if step.name in self._errors:
+            raise self._errors.pop(step.name)
+        return self._plans.pop(step.name)
+
+    def forget(self) -> None:
+        """Drop the remaining plans, because they are outdated."""
+        self._plans.clear()
+        self._errors.clear()
+
+    def _plan_together(self) -> None:
+        steps, self._waiting = self._waiting, ()
+        sessions = {name: replace(self._session, observe=events.append) for name, events in self._events.items()}
+        with shared_reads.shared(self._session.clock):
+            self._plans, errors = call_all({step.name: partial(step.plan, sessions[step.name]) for step in steps})
+        # A plan may have failed only because it needs what an earlier one prepares, such as a downloaded chart.
+        first = next((step.name for step in steps if not step.is_independent), "")
+        self._errors = {name: error for name, error in errors.items() if name == first}
+
+
+def run_steps(session: S, steps: Sequence[Step[S]], *, together: Sequence[Step[S]] = ()) -> tuple[StepResult, ...]:
+    """Run the steps in order. A failure does not undo earlier changes.
+
+    ``together`` are the first steps if they probably have nothing to do. Their plans are made at the same time.
+    """
+    planner = _Planner(session, together)
     try:
-        return tuple(_run_step(session, step) for step in steps)
+        return tuple(_run_step(session, step, planner) for step in steps)
     finally:
         session.installs.stop()
 
 
-def _run_step(session: S, step: Step[S]) -> StepResult:
+def _run_step(session: S, step: Step[S], planner: _Planner[S]) -> StepResult:
     begin = session.clock.monotonic()
     session.observe(Started(step.name, expected_s=step.expected_s))
     try:
-        changes = _apply(session, step)
+        changes = _apply(session, step, planner)
     except MeshkitError as error:
         session.observe(TaskFailed(step.name, error.message))
         raise
@@ -60,17 +108,19 @@ def _run_step(session: S, step: Step[S]) -> StepResult:
     return StepResult(step.name, seconds, changes)
 
 
-def _apply(session: S, step: Step[S]) -> tuple[Change, ...]:
+def _apply(session: S, step: Step[S], planner: _Planner[S]) -> tuple[Change, ...]:
     """Make the step's changes and return them. Start again after an election, as the next run would."""
     first_changes: tuple[Change, ...] = ()
     deadline = None
     while True:
         try:
-            changes = step.plan(session)
+            changes = planner.plan(step)
             first_changes = first_changes or changes
             if changes:
+                planner.forget()
                 step.act(session)
         except MeshkitError as error:
+            planner.forget()
             if not _is_election(error):
                 raise
             if deadline is None:

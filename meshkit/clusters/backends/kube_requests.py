@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from functools import partial
 from time import time
@@ -21,7 +21,7 @@ from meshkit.clusters.backends.api_server import ApiServer, Session
 from meshkit.clusters.backends.base.kube import Manifest
 
 OK_BELOW = 300
-FRESH_S = 0.05
+FRESH_S = 2.0
 TIMEOUT = urllib3.Timeout(connect=kube_errors.CONNECT_S, read=kube_errors.READ_S)
 
 
@@ -34,11 +34,11 @@ class Requests:
         self._last: tuple[float, str] = (0.0, "")
 
     def read_clock(self) -> datetime:
-        """Return the server's time, to the second. Use the header of a response that has just arrived."""
+        """Return the server's time, to the second. Use the header of a recent response if there is one."""
         arrived_s, date = self._last
-        if date and 0 <= time() - arrived_s < FRESH_S:
+        if date and 0 <= (age_s := time() - arrived_s) < FRESH_S:
             with suppress(ValueError):
-                return parsedate_to_datetime(date).astimezone(UTC)
+                return parsedate_to_datetime(date).astimezone(UTC) + timedelta(seconds=round(age_s))
         return self.get_date(self.send(Request("GET", "/version")))
 
     def send(self, request: Request, *, stream: bool = False) -> urllib3.BaseHTTPResponse:

@@ -1,6 +1,6 @@
 """Put the wrappers around the clients. A call passes them from left to right.
 
-Kubernetes: approval of deletions, leases, lost nodes, observer.
+Kubernetes: approval of deletions, leases, lost nodes, observer, shared reads.
 Helm:       approval of deletions, leases.
 Consul:     lease, reconnection (only for the page), failover (only with several servers).
 """
@@ -22,6 +22,7 @@ from meshkit.clusters.wrappers.leases import LeasedConsul, LeasedHelm, LeasedKub
 from meshkit.clusters.wrappers.lost_nodes import NodeAwareKube
 from meshkit.clusters.wrappers.observed import ObservedKube
 from meshkit.clusters.wrappers.reconnections import FailoverConsul, ReconnectingConsul
+from meshkit.clusters.wrappers.shared_reads import SharingKube
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,8 +49,7 @@ class Guards:
 
 def guard_kube(kube: Kube, cluster: str, guards: Guards) -> Kube:
     """Return a guarded client. ``cluster`` is the cluster's name in plans. Earlier approvals no longer apply."""
-    if isinstance(kube, GuardedKube):
-        kube = kube.unguarded
+    kube = kube.unguarded if isinstance(kube, GuardedKube) else SharingKube(kube)
     if guards.observers:
         kube = ObservedKube(kube, guards.observers(cluster))
     if guards.nodes:

@@ -13,6 +13,7 @@ from meshkit.base.model.federation_state import DatacenterState, FederationState
 from meshkit.clusters.cluster import Cluster, PlainCluster
 from meshkit.clusters.concurrent_calls import call_each, call_together
 from meshkit.clusters.session import AnySession
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.deploy import release_status
 from meshkit.deploy.release_status import Sighting
 from meshkit.diagnosis.health import gateway_limits, paths
@@ -39,12 +40,13 @@ class Workloads:
 
 def read_federation(context: Context, *, deep: bool = False) -> Observation:
     """Return the observation of a federation. ``deep`` also opens connections to the exposed applications."""
-    state, refusals, exposed, workloads = call_together(
-        partial(_read_state, context),
-        partial(gateway_limits.read_all, context),
-        partial(survey.examine_exposures, context, deep=deep),
-        partial(_read_all_workloads, context),
-    )
+    with shared_reads.shared(context.clock):
+        state, refusals, exposed, workloads = call_together(
+            partial(_read_state, context),
+            partial(gateway_limits.read_all, context),
+            partial(survey.examine_exposures, context, deep=deep),
+            partial(_read_all_workloads, context),
+        )
     datacenters = tuple(gateway_limits.add(dc, refusals[dc.name]) for dc in state.datacenters)
     return replace(combine(replace(state, datacenters=datacenters), workloads), exposed=exposed)
 
@@ -78,10 +80,8 @@ def combine(state: FederationState, workloads: Mapping[str, Workloads]) -> Obser
 def read_datacenter(context: Context, dc: Datacenter, neighbor: Datacenter) -> DatacenterState:
     """Return the state of one datacenter without its drift. Raise MeshkitError if its cluster can't be read."""
     state = gateway_limits.add(observe.read_datacenter(context, dc, neighbor), gateway_limits.read(context, dc))
-    alone = FederationState(
-        federation=context.federation.name, seen_at=context.clock.now(), datacenters=(state,), links=()
-    )
-    return server_volumes.add(context, placement.add(context, alone)).datacenters[0]
+    (placed,) = placement.add(context, [state], placement.read_nodes(context, [dc]))
+    return server_volumes.add(placed, server_volumes.read(context, dc))
 
 
 def read_plain_state(session: AnySession, cluster: Cluster) -> DatacenterState:
@@ -113,7 +113,13 @@ def has_schedule(session: AnySession, cluster: Cluster) -> bool:
 
 
 def _read_state(context: Context) -> FederationState:
-    return server_volumes.add(context, placement.add(context, observe.observe(context, drift.create_finder(context))))
+    state, nodes, volumes = call_together(
+        partial(observe.observe, context, drift.create_finder(context)),
+        partial(placement.read_nodes, context, context.clusters),
+        partial(context.each, partial(server_volumes.read, context)),
+    )
+    placed = placement.add(context, state.datacenters, nodes)
+    return replace(state, datacenters=tuple(server_volumes.add(dc, volumes[dc.name]) for dc in placed))
 
 
 def _read_all_workloads(session: AnySession) -> dict[str, Workloads]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 
 from meshkit.base.errors import DeadlineError, MeshkitError, UnreachableError
 from meshkit.base.events import Note
@@ -13,6 +14,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.model.renewal import Deadline, RenewalState, find_first
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Ref
+from meshkit.clusters.concurrent_calls import call_together
 from meshkit.clusters.pods import PodError
 from meshkit.mesh.consul import names
 from meshkit.mesh.federation import stored_certificates
@@ -68,8 +70,11 @@ def read_mesh_ca_deadline(consul: Consul) -> Deadline | None:
 def find_deadline(context: Context) -> Deadline | None:
     """Return the deadline of a federation that was just updated, with a note about each obstacle to renewals."""
     try:
-        found = context.each(lambda dc: _find_datacenter_deadline(context, dc))
-        return find_first(*found.values(), read_mesh_ca_deadline(context.consul(context.federation.primary.name)))
+        found, of_mesh = call_together(
+            partial(context.each, partial(_find_datacenter_deadline, context)),
+            lambda: read_mesh_ca_deadline(context.consul(context.federation.primary.name)),
+        )
+        return find_first(*found.values(), of_mesh)
     except MeshkitError as error:
         context.observe(Note(f"can't read when the certificates expire: {error.text}", error.scope))
         return None

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from functools import cache
+from functools import cache, partial
+from itertools import chain
 
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding_state
@@ -50,15 +52,29 @@ def _find_changes(
     context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
 ) -> Iterator[Change]:
     context.state.require_complete()
+    calls = [partial(_find_dns_changes, context, datacenter)]
+    if context.state.identity() and context.state.ca_certificate():
+        calls.append(partial(_find_trust_changes, context, datacenter))
+        calls.append(partial(_find_release_changes, context, datacenter, get_addresses))
+    elif datacenter.primary:  # raise the reason if that is a missing permission
+        shared_state.read(context.kube[datacenter.name], datacenter.namespace)
+    return chain.from_iterable(call_each(lambda find: list(find()), calls))
+
+
+def _find_dns_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
     if forwarding_state.is_enabled(context, datacenter) and (
         change := forwarding_state.find_change(context, datacenter)
     ):
         yield change
-    if context.state.identity() is None or context.state.ca_certificate() is None:
-        if datacenter.primary:  # raise the reason if that is a missing permission
-            shared_state.read(context.kube[datacenter.name], datacenter.namespace)
-        return
-    yield from trust.find_changes(context, datacenter, context.kube[datacenter.name].clock())
+
+
+def _find_trust_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
+    return trust.find_changes(context, datacenter, context.kube[datacenter.name].clock())
+
+
+def _find_release_changes(
+    context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
+) -> Iterator[Change]:
     gateway = gateways.find_change(context, datacenter)
     if gateway:
         yield gateway

@@ -11,6 +11,7 @@ from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from itertools import permutations
+from typing import NamedTuple
 
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError
@@ -28,8 +29,9 @@ from meshkit.base.model.federation_state import (
 from meshkit.base.model.renewal import RenewalState
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
-from meshkit.clusters.concurrent_calls import Call, call_all, call_each
+from meshkit.clusters.concurrent_calls import Call, call_all, call_each, call_together
 from meshkit.clusters.lost_pods import get_lost_node, list_lost_nodes, was_ready
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.consul import acl, config_entries, failover, gateway, internal_gateway
 from meshkit.mesh.consul.config_entries import DEFAULT_DENY, PROXY_DEFAULTS, RESOLVER
 from meshkit.mesh.consul.names import CA, GATEWAY, GATEWAY_SERVICE, MESH_SELECTOR, SERVER_CERT
@@ -54,7 +56,8 @@ def observe(context: Context, find_drift: Drift = lambda _: ()) -> FederationSta
         ("state", dc.name): partial(_try_datacenter, context, dc, neighbor)
         for dc, neighbor in find_neighbors(datacenters)
     }
-    results, errors = call_all(calls)
+    with shared_reads.shared(context.clock):
+        results, errors = call_all(calls)
     found = tuple(
         _add_drift(results["state", dc.name], results.get(("drift", dc.name), ()), errors.get(("drift", dc.name)))
         for dc in datacenters
@@ -128,33 +131,52 @@ def _add_drift(state: DatacenterState, drift: tuple[str, ...], error: MeshkitErr
 
 
 def _read_cluster(context: Context, dc: Datacenter) -> DatacenterState:
+    state: DatacenterState
+    state, certificates = call_together(partial(_read_pods, context, dc), partial(_read_certificates, context, dc))
+    if dc.primary:
+        former = tuple(each.datacenter for each in context.federation.former_primaries)
+        state = replace(state, promotion=context.federation.promotion, former_primaries=former)
+    return replace(state, **certificates._asdict())
+
+
+def _read_pods(context: Context, dc: Datacenter) -> DatacenterState:
     kube = context.kube[dc.name]
-    now = context.clock.now()
-    time = kube.clock()
+    version = kube.version()
+    skew = kube.clock() - context.clock.now()
     pods = kube.list("Pod", dc.namespace, selector=MESH_SELECTOR)
-    state = DatacenterState(
+    return DatacenterState(
         dc.name,
         context=dc.context,
         primary=dc.primary,
         namespace=dc.namespace,
-        version=kube.version(),
+        version=version,
         platform=dc.platform,
-        skew_s=(time - now).total_seconds(),
+        skew_s=skew.total_seconds(),
         servers=_create_servers(_select(pods, "server")),
         gateway=_read_gateway(context, kube, dc, _select(pods, "mesh-gateway")),
         envoys=list_envoys(dc, pods),
         lost_nodes=list_lost_nodes(pods),
     )
-    if dc.primary:
-        former = tuple(each.datacenter for each in context.federation.former_primaries)
-        state = replace(state, promotion=context.federation.promotion, former_primaries=former)
+
+
+class _Certificates(NamedTuple):
+    """The fields of ``DatacenterState`` about certificates."""
+
+    renewal: RenewalState
+    certificates: tuple[CertificateState, ...] = ()
+    certificates_error: str = ""
+
+
+def _read_certificates(context: Context, dc: Datacenter) -> _Certificates:
+    kube = context.kube[dc.name]
     try:
         stored = stored_certificates.read(kube, dc)
     except stored_certificates.NoKeeperError as error:
         renewal = RenewalState(keeper_problem=deadlines.find_keeper_problem(kube, dc))
-        return replace(state, certificates_error=error.text, renewal=renewal)
+        return _Certificates(renewal, certificates_error=error.text)
+    time = kube.clock()
     certificates = tuple(_inspect_certificates(stored.ca, stored.server, time))
-    return replace(state, certificates=certificates, renewal=deadlines.read_renewal(kube, dc, stored, time))
+    return _Certificates(deadlines.read_renewal(kube, dc, stored, time), certificates)
 
 
 def _select(pods: Sequence[Manifest], component: str) -> list[Manifest]:

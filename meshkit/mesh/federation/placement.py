@@ -6,32 +6,45 @@ clusters can have many nodes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.base.model.federation_state import DatacenterState, FederationState
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.federation_state import DatacenterState
 from meshkit.base.model.nodes import Crowding, Group, merge_lost
 from meshkit.clusters import spreading
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.concurrent_calls import call_all
 from meshkit.clusters.lost_pods import list_lost_nodes
+from meshkit.clusters.spreading import ClusterNodes
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR, SERVER_SELECTOR
 from meshkit.mesh.consul.running_envoys import list_envoys
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context, find_datacenter
 
 
-def add(context: Context, state: FederationState) -> FederationState:
-    """Return the state with the lost nodes and the images of proxies, and with the replicas that are not spread."""
-    readable = [dc.name for dc in state.datacenters if not dc.error]
-    proxies: dict[str, list[list[Manifest]]] = {dc.name: [] for dc in state.datacenters}
+def read_nodes(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, ClusterNodes]:
+    """Return the nodes by datacenter. Omit those that can't be read."""
+    return context.try_each(lambda dc: spreading.read_nodes(context.kube[dc.name], lost=()), datacenters)[0]
+
+
+def add(
+    context: Context, states: Sequence[DatacenterState], nodes: Mapping[str, ClusterNodes]
+) -> list[DatacenterState]:
+    """Return the states with the lost nodes and the images of proxies, and with the replicas that are not spread."""
+    readable = [dc.name for dc in states if not dc.error]
+    proxies: dict[str, list[list[Manifest]]] = {dc.name: [] for dc in states}
     for place, pods in node_loss.list_proxy_pods(context, readable).items():
         proxies[place.datacenter].append(pods)
-    datacenters = [_add_proxies(context, dc, proxies[dc.name]) for dc in state.datacenters]
-    calls = {dc.name: partial(_find_crowding, context, dc, proxies[dc.name]) for dc in datacenters if not dc.error}
+    datacenters = [_add_proxies(context, dc, proxies[dc.name]) for dc in states]
+    calls = {
+        dc.name: partial(_find_crowding, nodes[dc.name], dc, proxies[dc.name])
+        for dc in datacenters
+        if not dc.error and dc.name in nodes
+    }
     found, _ = call_all(calls)
-    return replace(state, datacenters=tuple(replace(dc, crowding=found.get(dc.name)) for dc in datacenters))
+    return [replace(dc, crowding=found.get(dc.name)) for dc in datacenters]
 
 
 def _add_proxies(context: Context, dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]) -> DatacenterState:
@@ -43,10 +56,10 @@ def _add_proxies(context: Context, dc: DatacenterState, proxies: Sequence[Sequen
 
 
 def _find_crowding(
-    context: Context, dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]
+    nodes: ClusterNodes, dc: DatacenterState, proxies: Sequence[Sequence[Manifest]]
 ) -> tuple[Crowding, ...]:
-    kube = context.kube[dc.name]
-    nodes = spreading.read_nodes(kube, lost={node.name for node in dc.lost_nodes})
+    kube = nodes.kube
+    nodes = replace(nodes, lost={node.name for node in dc.lost_nodes})
     if len(nodes.nodes) <= 1:
         return ()
     groups: list[tuple[Group, Sequence[Manifest]]] = [

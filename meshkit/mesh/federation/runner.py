@@ -7,9 +7,11 @@ results that earlier steps left in memory.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import takewhile
 
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.clusters.steps import Step, run_steps
+from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.federation import service_failover
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding
@@ -70,12 +72,18 @@ def plan(
     context: Context, steps: Sequence[Step[Context]] = STEPS
 ) -> tuple[tuple[Step[Context], tuple[Change, ...]], ...]:
     """Return the changes that each step would make now."""
-    return tuple((step, step.plan(context)) for step in steps)
+    with shared_reads.shared(context.clock):
+        return tuple((step, step.plan(context)) for step in steps)
 
 
 def run(context: Context, steps: Sequence[Step[Context]] = STEPS) -> tuple[StepResult, ...]:
     """Run the steps. A failure does not undo earlier changes."""
     return run_steps(context, steps)
+
+
+def run_again(context: Context, steps: Sequence[Step[Context]]) -> tuple[StepResult, ...]:
+    """Run all steps for an existing federation, in which those before ``verify`` usually find nothing to do."""
+    return run_steps(context, steps, together=list(takewhile(lambda step: step.name != verify.TASK, steps)))
 
 
 def run_dry(context: Context, steps: Sequence[Step[Context]] = STEPS) -> tuple[StepResult, ...]:

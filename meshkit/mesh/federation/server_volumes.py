@@ -13,7 +13,8 @@ from time import monotonic
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_name, get_value, is_ready
-from meshkit.base.model.federation_state import DatacenterState, FederationState, FullVolume
+from meshkit.base.model.federation import Datacenter
+from meshkit.base.model.federation_state import DatacenterState, FullVolume
 from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.clusters.concurrent_calls import call_each
 from meshkit.clusters.lost_pods import get_lost_node
@@ -34,24 +35,25 @@ FULL_PERCENT = 95
 EXEC_TIMEOUT_S = 3.0
 
 
-def add(context: Context, state: FederationState) -> FederationState:
-    """Return the state with the full volumes of each readable datacenter."""
-    return replace(state, datacenters=tuple(call_each(partial(_add_to_datacenter, context), state.datacenters)))
+def read(context: Context, dc: Datacenter) -> tuple[FullVolume, ...] | MeshkitError:
+    """Return a datacenter's full volumes, or why they are unknown."""
+    try:
+        return find_full(context.kube[dc.name], dc.namespace)
+    except MeshkitError as error:
+        return error
+
+
+def add(dc: DatacenterState, found: tuple[FullVolume, ...] | MeshkitError) -> DatacenterState:
+    """Return a datacenter's state with the result of ``read``, unless its whole cluster can't be read."""
+    if dc.error:
+        return dc
+    return replace(dc, volumes_error=found.text) if isinstance(found, MeshkitError) else replace(dc, full_volumes=found)
 
 
 def find_full(kube: Kube, namespace: str) -> tuple[FullVolume, ...]:
     """Return the full volumes of a cluster's servers. Raise MeshkitError if their logs can't be read."""
     pods = [pod for pod in kube.list("Pod", namespace, selector=SERVER_SELECTOR) if not get_lost_node(pod)]
     return tuple(filter(None, call_each(partial(_examine, kube, namespace), pods)))
-
-
-def _add_to_datacenter(context: Context, dc: DatacenterState) -> DatacenterState:
-    if dc.error:
-        return dc
-    try:
-        return replace(dc, full_volumes=find_full(context.kube[dc.name], dc.namespace))
-    except MeshkitError as error:
-        return replace(dc, volumes_error=error.text)
 
 
 def _examine(kube: Kube, namespace: str, pod: Manifest) -> FullVolume | None:

@@ -21,6 +21,7 @@ from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.clusters.backends.consul.endpoints import Endpoints
 from meshkit.clusters.backends.consul.errors import NO_MESH_CA, UnknownTokenError
 from meshkit.clusters.backends.consul.transport import BaseTransport, Transport
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_each
 
 SERF_STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """Names of Serf's MemberStatus values. See https://pkg.go.dev/github.com/hashicorp/serf/serf#MemberStatus."""
@@ -135,7 +136,8 @@ class ConsulApi:
     def policy_rules(self, names: Collection[str]) -> Mapping[str, str]:
         # Read policies by ID, because Consul returns "ACL not found" for unknown names and unknown tokens.
         known = {name: entry["ID"] for name, entry in self.policies().items() if name in names}
-        return {name: self._client.acl.policy.get(policy_id=known[name])["Rules"] for name in known}
+        found = call_each(lambda each: self._client.acl.policy.get(policy_id=each), known.values(), limit=PER_SERVER)
+        return {name: policy["Rules"] for name, policy in zip(known, found, strict=True)}
 
     @repeated
     def write_policy(self, name: str, rules: str, description: str) -> None:

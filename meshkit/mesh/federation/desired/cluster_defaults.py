@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note
@@ -11,6 +12,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms import platform_detection
 from meshkit.base.platforms.catalog import get_catalog
 from meshkit.base.platforms.platform_detection import ClusterAttributes
+from meshkit.clusters.concurrent_calls import call_together
 from meshkit.mesh.consul.placement import get_placement
 from meshkit.mesh.federation.cluster_features import read_features
 from meshkit.mesh.federation.context import Context
@@ -33,10 +35,11 @@ def complete(context: Context, datacenter: Datacenter, on_error: Callable[[str, 
         return datacenter
     try:
         kube = context.kube[datacenter.name]
-        nodes = kube.list("Node", only=NODE_FIELDS)
-        features = read_features(kube)
+        nodes, features, version = call_together(
+            partial(kube.list, "Node", only=NODE_FIELDS), partial(read_features, kube), kube.version
+        )
         signs = ClusterAttributes(
-            kube.api_groups(), version=kube.version(), nodes=nodes, server=kube.server, context=datacenter.context
+            kube.api_groups(), version=version, nodes=nodes, server=kube.server, context=datacenter.context
         )
     except MeshkitError as error:
         on_error(datacenter.name, error)

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from functools import partial
 
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_each
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.names import KEEPER
@@ -20,38 +21,40 @@ def find_changes(context: Context, datacenter: Datacenter, addresses: Mapping[st
     """Return a change for each deleted object. ``addresses`` are the gateways' addresses by datacenter."""
     return [
         Change("create", str(ref), datacenter.name, f"deleted or stopped in Helm release {release.name}")
-        for release in _list_releases(context, datacenter, addresses)
-        for ref in _find_missing(context, datacenter, release)
+        for release, missing in _examine_releases(context, datacenter, addresses)
+        for ref in missing
     ]
 
 
 def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
     """Upgrade each release that lacks an object to its current values."""
-    for release in _list_releases(context, datacenter, addresses):
-        if _find_missing(context, datacenter, release):
+    for release, missing in _examine_releases(context, datacenter, addresses):
+        if missing:
             helm = context.helm(datacenter.name)
             helm.install(release.name, datacenter.namespace, release.chart, release.values, release.mark)
 
 
-def _list_releases(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> Iterator[ReleaseSpec]:
-    """Yield the releases whose objects neither GitOps nor a due upgrade re-creates."""
+def _examine_releases(
+    context: Context, datacenter: Datacenter, addresses: Mapping[str, str]
+) -> list[tuple[ReleaseSpec, list[Ref]]]:
+    """Return each release with the missing objects that neither GitOps nor a due upgrade re-creates."""
     if context.federation.gitops:
-        return
-    consul = releases.create_consul_spec(context, datacenter, addresses)
-    for release in (consul, releases.create_probe_spec(context, datacenter)):
-        is_own = release.chart.parent == helm_releases.get_charts_directory()
-        if is_own and helm_releases.find_change(context, datacenter, release) is None:
-            yield release
+        return []
+    both = releases.create_consul_spec(context, datacenter, addresses), releases.create_probe_spec(context, datacenter)
+    return list(zip(both, call_each(partial(_find_missing, context, datacenter), both), strict=True))
 
 
 def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
+    is_own = release.chart.parent == helm_releases.get_charts_directory()
+    if not is_own or helm_releases.find_change(context, datacenter, release):
+        return []
     rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
     refs = [
         Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
         for each in rendered
         if not releases.is_hook(each)
     ]
-    found = call_each(context.kube[datacenter.name].get, refs)
+    found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
     return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped_keeper(ref, item)]
 
 

@@ -9,6 +9,7 @@ from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters import pods
 from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.components import GATEWAYS, SERVERS, Workload
@@ -25,7 +26,7 @@ def get_workloads(context: Context) -> tuple[Workload, ...]:
 
 def find_unready(context: Context, datacenter: Datacenter, *workloads: Workload) -> tuple[Change, ...]:
     """Return a change for each workload that is not ready."""
-    reasons = ((workload, _get_unready_reason(context, datacenter, workload)) for workload in workloads)
+    reasons = zip(workloads, call_each(partial(_get_unready_reason, context, datacenter), workloads), strict=True)
     return tuple(Change("await", workload.title, datacenter.name, reason) for workload, reason in reasons if reason)
 
 

@@ -12,7 +12,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.base.platforms.catalog import get_platform
 from meshkit.clusters.backends.base.clock import Clock
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Permission, Ref
-from meshkit.clusters.concurrent_calls import call_each, call_together
+from meshkit.clusters.concurrent_calls import call_all, call_each, call_together
 from meshkit.mesh.consul import gateway
 from meshkit.mesh.consul.images import get_server_version
 from meshkit.mesh.consul.names import GATEWAY_SERVICE, SERVER_SELECTOR
@@ -119,22 +119,32 @@ def observe(kube: Kube, datacenter: Datacenter, clock: Clock, for_chart: Sequenc
     """Read the state of a cluster. ``for_chart`` are the further permissions that the federation's chart needs."""
     version = kube.version()
     skew = (kube.clock() - clock.now()).total_seconds()
-    namespace = datacenter.namespace
-    refused = _find_missing_permissions(kube, (*get_required_permissions(namespace), *for_chart))
-    unreadable = {p.resource for p in refused if p.verb in ("get", "list")}
-    readable = not unreadable & {"namespaces", "configmaps", "storageclasses", "statefulsets", "services", "nodes"}
-    system = None if "namespaces" in unreadable else kube.get(Ref("Namespace", "kube-system"))
-    uid = str(system["metadata"]["uid"]) if system else ""
     facts = ClusterFacts(
         datacenter=datacenter.name,
         version=version,
-        uid=uid,
+        uid="",
         skew_s=skew,
         context=datacenter.context,
-        refused=refused,
         platform=datacenter.platform,
     )
-    return _read_objects(facts, kube, datacenter) if readable else facts
+    needed = (*get_required_permissions(datacenter.namespace), *for_chart)
+    found, errors = call_all(
+        {
+            "refused": partial(_find_missing_permissions, kube, needed),
+            "system": partial(kube.get, Ref("Namespace", "kube-system")),
+            "objects": partial(_read_objects, facts, kube, datacenter),
+        }
+    )
+    unreadable = {p.resource for p in found.get("refused", ()) if p.verb in ("get", "list")}
+    unusable = {"system"} if "namespaces" in unreadable else set()
+    if unreadable & {"namespaces", "configmaps", "storageclasses", "statefulsets", "services", "nodes"}:
+        unusable.add("objects")
+    for name, error in errors.items():
+        if name not in unusable:
+            raise error
+    system = None if "system" in unusable else found["system"]
+    facts = facts if "objects" in unusable else found["objects"]
+    return replace(facts, uid=str(system["metadata"]["uid"]) if system else "", refused=found["refused"])
 
 
 def _find_missing_permissions(kube: Kube, needed: Sequence[Permission]) -> tuple[Permission, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping, Sequence
+from functools import partial
 from itertools import chain, permutations
 
 from meshkit.base import kubernetes
@@ -16,15 +17,25 @@ from meshkit.base.events import Progress
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Ref
+from meshkit.clusters.concurrent_calls import write_each
 from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, SERVER_SELECTOR, SERVERS
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import deleted_objects, gateway_replacement, gateway_rollout, releases, workloads
+from meshkit.mesh.federation.install import (
+    deleted_objects,
+    gateway_replacement,
+    gateway_rollout,
+    programs,
+    releases,
+    workloads,
+)
 from meshkit.mesh.federation.steps import settings, verify
 
 TASK = "datacenters"
+HEAD_START_S = 1.5
+"""The longest time by which the primary's helm starts earlier. From far away, each helm takes several seconds."""
 
 
 def plan(context: Context) -> tuple[Change, ...]:
@@ -70,9 +81,9 @@ def act(context: Context) -> None:
             if not dc.primary and chart.starts_primary_first and not context.federation.gitops:
                 if not _has_volumes(context, dc):
                     context.empty.add(dc.name)
-                has_started.wait()
+                has_started.wait(HEAD_START_S)
             has_old_servers = chart.has_jobs and components.has_object(context, dc, "StatefulSet", SERVERS)
-            releases.start_install(context, TASK, dc, releases.create_consul_spec(context, dc, addresses))
+            _start_install(context, dc, addresses)
         finally:
             if dc.primary:
                 has_started.set()
@@ -84,6 +95,24 @@ def act(context: Context) -> None:
 
     # The primary must be among the first calls, because the others wait for it.
     context.each(ensure, sorted(others, key=lambda dc: not dc.primary))
+
+
+def _start_install(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
+    """Install Consul. Meanwhile, store the programs for the step ``proxies``, because helm mostly waits."""
+    calls = [
+        partial(
+            releases.start_install,
+            context,
+            TASK,
+            datacenter,
+            releases.create_consul_spec(context, datacenter, addresses),
+        )
+    ]
+    if not context.federation.gitops:
+        calls.append(
+            partial(programs.create_config_maps, context, datacenter, releases.create_probe_spec(context, datacenter))
+        )
+    write_each(lambda call: call(), calls)
 
 
 def _has_volumes(context: Context, datacenter: Datacenter) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.mesh.consul.names import CONSUL_RELEASE, probe_service
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -25,8 +26,9 @@ TASK = "proxies"
 
 def plan(context: Context) -> tuple[Change, ...]:
     """Return the probes that are not up to date and the workloads that are not ready."""
-    found = context.each(lambda dc: tuple(_changes(context, dc)))
-    return tuple(change for changes in found.values() for change in changes)
+    finders = (_find_interruptions, _find_schedule_changes, _find_workload_changes)
+    found = context.each(lambda dc: call_each(lambda find: [*find(context, dc)], finders))
+    return tuple(change for parts in found.values() for changes in parts for change in changes)
 
 
 def act(context: Context) -> None:
@@ -83,7 +85,7 @@ def _wait_for_primary(context: Context) -> None:
     workloads.wait_until_ready(context, TASK, primary, components.SERVERS, components.GATEWAYS)
 
 
-def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
+def _find_interruptions(context: Context, datacenter: Datacenter) -> Iterator[Change]:
     if context.installs.is_running(datacenter.name):
         # Workloads that are ready now may be those from before the upgrade.
         yield Change("await", f"Helm release {CONSUL_RELEASE}", datacenter.name, "helm is still running")
@@ -91,8 +93,14 @@ def _changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
         yield Change("replace", "mesh gateway pod", datacenter.name, "an earlier replacement was interrupted")
     if lost_tokens.read_request(context, datacenter):
         yield lost_tokens.create_change(datacenter)
+
+
+def _find_schedule_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
     if mesh_schedules.find_address_update(context, datacenter):
         yield Change("update", "scheduled probes", datacenter.name, "they don't follow the gateways' addresses yet")
+
+
+def _find_workload_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:
     change = releases.find_change(context, datacenter, releases.create_probe_spec(context, datacenter))
     if change:
         yield change

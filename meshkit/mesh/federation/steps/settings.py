@@ -8,6 +8,7 @@ from __future__ import annotations
 import uuid
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import chain
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
@@ -37,7 +38,8 @@ def plan(context: Context) -> tuple[Change, ...]:
     primary = context.federation.primary
     try:
         consul = context.consul(primary.name)
-        return (*_policies(context, consul), *_find_changes(context, consul))
+        found = call_each(lambda find: [*find(context, consul)], (_policies, _find_tokens, _find_entries))
+        return tuple(chain.from_iterable(found))
     except MeshkitError:
         missing = ("ACL policies and tokens", _DEFAULTS, _LIMITS, "default-deny intention")
     return tuple(Change("create", what, primary.name) for what in missing)
@@ -50,9 +52,11 @@ def act(context: Context) -> None:
     context.wait(TASK, primary.name, lambda: find_blocker(context, primary), pods={primary.name: SERVER_SELECTOR})
     consul = context.consul(primary.name)
     # Don't wait for empty secondaries. They need the primary's gateway 5 s after their start, and it needs its token.
-    require_data(context, consul, [dc for dc in context.federation.secondaries if dc.name not in context.empty])
+    stored = _read_tokens(context, consul)
+    if not any(stored):
+        require_data(context, None, [dc for dc in context.federation.secondaries if dc.name not in context.empty])
     context.empty.clear()
-    for dc in _find_restarts(context, _read_tokens(context, consul)):
+    for dc in _find_restarts(context, stored):
         lost_tokens.request_restart(context, dc)
     write_acls(context, consul)
     write_entries(context)
@@ -78,13 +82,17 @@ def _policies(context: Context, consul: Consul) -> Iterator[Change]:
             yield Change("update", f"ACL policy {name}", primary.name, "its rules have changed")
 
 
-def _find_changes(context: Context, consul: Consul) -> Iterator[Change]:
+def _find_tokens(context: Context, consul: Consul) -> Iterator[Change]:
     primary = context.federation.primary.name
     stored = _read_tokens(context, consul)
     for spec, held in zip(_tokens(context), stored, strict=True):
         if held is None or not spec.matches(held):
             yield Change("update" if held else "create", f"ACL token {spec.name}", primary)
     yield from map(lost_tokens.create_change, _find_restarts(context, stored))
+
+
+def _find_entries(context: Context, consul: Consul) -> Iterator[Change]:
+    primary = context.federation.primary.name
     defaults = next(iter(consul.config_entries(PROXY_DEFAULTS)), None)
     if config_entries.with_gateway_settings(defaults) is not defaults:
         yield Change("update" if defaults else "create", _DEFAULTS, primary)

@@ -97,6 +97,8 @@ def keep_release_series(context: Context) -> Context:
         if not dc.consul_version or federation.gitops:
             return dc
         try:
+            if upgrades.get_series(_read_server_version(context, dc)) == upgrades.get_series(dc.consul_version):
+                return dc  # without asking helm, which is slow
             installed = read_running_version(context, dc)
         except MeshkitError:
             return dc  # the cluster is new, or preflight reports the problem
@@ -115,17 +117,21 @@ def keep_release_series(context: Context) -> Context:
 
 def read_running_version(context: Context, datacenter: Datacenter) -> InstalledVersion:
     """Return the version in the servers' StatefulSet, and the chart and revision of the Helm release."""
+    installed = _read_server_version(context, datacenter)
+    helm = context.helm(datacenter.name)
+    chart = helm.chart(CONSUL_RELEASE, datacenter.namespace)
+    release = helm.release(CONSUL_RELEASE, datacenter.namespace)
+    version = installed or (chart.app_version if chart else "")
+    return InstalledVersion(version, chart.version if chart else "", release.revision if release else 0)
+
+
+def _read_server_version(context: Context, datacenter: Datacenter) -> str:
     found = context.kube[datacenter.name].get(Ref("StatefulSet", SERVERS, datacenter.namespace))
     if found is None:
         raise MeshkitError(
             "the cluster has no Consul servers", hint="install Consul: meshkit federate", scope=datacenter.name
         )
-    helm = context.helm(datacenter.name)
-    chart = helm.chart(CONSUL_RELEASE, datacenter.namespace)
-    release = helm.release(CONSUL_RELEASE, datacenter.namespace)
-    installed = images.get_server_version(found["spec"]["template"]["spec"]["containers"])
-    version = installed or (chart.app_version if chart else "")
-    return InstalledVersion(version, chart.version if chart else "", release.revision if release else 0)
+    return images.get_server_version(found["spec"]["template"]["spec"]["containers"])
 
 
 def _explain_refusal(move: DatacenterUpgrade) -> str:
