@@ -68,6 +68,10 @@ overload_manager:
       triggers:
         - name: envoy.resource_monitors.fixed_heap
           threshold: {value: 0.5}
+# The watchdogs only count stalls. By default, they wake up each thread ten times a second.
+watchdogs:
+  main_thread_watchdog: {miss_timeout: 60s, megamiss_timeout: 120s}
+  worker_watchdog: {miss_timeout: 60s, megamiss_timeout: 120s}
 # For limits.sh.
 layered_runtime:
   layers:

@@ -3,7 +3,9 @@
 [ -e "$1" ] || exit 0
 admin() { curl --silent --max-time 5 --noproxy '*' "$@"; }
 
-while sleep 2; do
+pause=2
+while sleep $pause; do
+  pause=10
   admin http://127.0.0.1:19000/clusters |
     sed -nE 's/^(.*\.consul)::default_priority::(max_connections|max_pending_requests)::1024$/circuit_breakers.\1.default.\2/p' |
     while read -r key; do

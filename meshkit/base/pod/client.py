@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import select
 import socket
 import ssl
 from collections.abc import Iterator, Mapping
@@ -37,11 +38,6 @@ class Response(NamedTuple):
         if not isinstance(found, dict):
             raise ProgramError(f"{server} did not return a JSON object")
         return found
-
-
-def trust_ca(path: str, server_name: str = "") -> ServerVerification:
-    """Return a verification with the CA in a file. Raise OSError if the file is missing or invalid."""
-    return _create_verification(ssl.create_default_context(cafile=path), server_name)
 
 
 def trust_ca_text(pem: str, server_name: str = "") -> ServerVerification:
@@ -108,6 +104,14 @@ class Connection:
             self._transport.request("GET", path, headers=headers)
         connection: socket.socket = self._transport.sock
         return connection
+
+    def is_idle(self) -> bool:
+        """Return whether the connection is open, and the server has neither closed it nor sent anything unasked."""
+        if self._transport.sock is None:
+            return False
+        events = select.poll()
+        events.register(self._transport.sock, select.POLLIN)
+        return not events.poll(0)
 
     def close(self) -> None:
         """Close the connection."""

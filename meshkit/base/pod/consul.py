@@ -6,11 +6,12 @@ import json
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from meshkit.base.pod import client
+from meshkit.base.pod import client, kept_connections
 from meshkit.base.pod.errors import ProgramError, StatusError
 
 
@@ -30,7 +31,7 @@ def read_credentials(ca_file: str, token_file: str = "") -> Credentials:
 
 @dataclass(frozen=True)
 class ConsulClient:
-    """A client that threads can share. Each connection gets the current credentials, because rotations replace them."""
+    """A client that threads can share. Each request gets the current credentials, because rotations replace them."""
 
     url: str
     server_name: str
@@ -38,7 +39,7 @@ class ConsulClient:
     timeout_s: float = client.TIMEOUT_S
 
     def request(self, method: str, path: str, item: Any = None) -> Any:
-        """Send one request on a new connection. See ``ConsulConnection.request``."""
+        """Send one request. See ``ConsulConnection.request``."""
         with closing(self.connect()) as connection:
             return connection.request(method, path, item)
 
@@ -46,18 +47,21 @@ class ConsulClient:
         """Return a connection for requests that must reach the same server. Raise ProgramError."""
         try:
             credentials = self.get_credentials()
-            trust = client.trust_ca_text(credentials.ca, self.server_name)
+            kept = kept_connections.take((self.url, self.server_name, credentials.ca), partial(self._open, credentials))
         except (OSError, ValueError) as error:
             reason = error if isinstance(error, OSError) else "the text is empty or has invalid characters"
             raise ProgramError(f"can't read Consul's CA or token: {reason}") from error
-        return ConsulConnection(client.Connection(self.url, trust), credentials.token, self.timeout_s)
+        return ConsulConnection(kept, credentials.token, self.timeout_s)
+
+    def _open(self, credentials: Credentials) -> client.Connection:
+        return client.Connection(self.url, client.trust_ca_text(credentials.ca, self.server_name))
 
 
 class ConsulConnection:
     """One connection to a server. Each new connection resolves the name of the servers' Service again."""
 
-    def __init__(self, connection: client.Connection, token: str, timeout_s: float) -> None:
-        self._connection = connection
+    def __init__(self, kept: kept_connections.KeptConnection, token: str, timeout_s: float) -> None:
+        self._kept = kept
         self._token = token
         self._timeout_s = timeout_s
 
@@ -65,9 +69,10 @@ class ConsulConnection:
         """Return the response's JSON. Raise StatusError with Consul's reason, or ProgramError."""
         headers = {"X-Consul-Token": self._token} if self._token else {}
         body = None if item is None else json.dumps(item).encode()
-        response = self._connection.request(path, method, body=body, headers=headers, timeout_s=self._timeout_s)
+        response = self._kept.connection.request(path, method, body=body, headers=headers, timeout_s=self._timeout_s)
         page = path.partition("?")[0]
         if response.status != HTTPStatus.OK:
+            self._kept.connection.close()  # another server may do better
             reason = client.format_reason(response.body, self._token)
             # Released commands classify the errors in a proxy's status by the start of this text.
             raise StatusError(f"HTTP {response.status} for {page}: {reason}", response.status)
@@ -77,5 +82,5 @@ class ConsulConnection:
             raise ProgramError(f"Consul did not return JSON for {page}") from error
 
     def close(self) -> None:
-        """Close the connection."""
-        self._connection.close()
+        """End the use of the connection."""
+        self._kept.give_back()

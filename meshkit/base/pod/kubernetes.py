@@ -11,14 +11,14 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from meshkit.base.pod import client
+from meshkit.base.pod import client, kept_connections
 from meshkit.base.pod.errors import ProgramError, StatusError
-from meshkit.base.pod.transport import ServerVerification
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 WATCH_S = 60
@@ -44,14 +44,17 @@ class ApiClient:
         self, method: str, path: str, item: Object | None = None, *, accept: str = "", patch: str = MERGE
     ) -> Object:
         """Return the response's object. Raise StatusError if the API server refuses, or ProgramError."""
-        headers, trust = self._read_credentials()
+        headers, ca = self._read_credentials()
         if accept:
             headers["Accept"] = accept
         if method == "PATCH":
             headers["Content-Type"] = patch
         body = json.dumps(item).encode() if item else None
-        url = self._server + path
-        response = client.request(url, method, body=body, headers=headers, trust=trust)
+        kept = kept_connections.take((self._server, ca), partial(self._connect, ca))
+        try:
+            response = kept.connection.request(path, method, body=body, headers=headers)
+        finally:
+            kept.give_back()
         if response.status in range(200, 300):
             return response.parse_object("the API server")
         try:
@@ -69,8 +72,8 @@ class ApiClient:
 
     def start_upgrade(self, path: str, headers: dict[str, str]) -> socket.socket:
         """Ask for a WebSocket, and return the socket before the response. Raise ProgramError."""
-        own, trust = self._read_credentials()
-        return client.Connection(self._server, trust).start_upgrade(path, own | headers)
+        own, ca = self._read_credentials()
+        return self._connect(ca).start_upgrade(path, own | headers)
 
     def get_path(self, api: str, resource: str) -> str:
         """Return the path of ``RESOURCE`` or ``RESOURCE/NAME`` in the pod's namespace."""
@@ -114,24 +117,30 @@ class ApiClient:
                 return
 
     def _read_events(self, path: str, version: str) -> Iterator[Object]:
-        headers, trust = self._read_credentials()
+        headers, ca = self._read_credentials()
         path += f"&allowWatchBookmarks=true&watch=1&timeoutSeconds={WATCH_S}&resourceVersion={version}"
-        with closing(client.Connection(self._server, trust)) as connection:
+        with closing(self._connect(ca)) as connection:
             for line in connection.read_lines(path, headers, WATCH_S):
                 try:
                     yield json.loads(line)
                 except ValueError as error:
                     raise ProgramError("the API server sent an incomplete event") from error
 
-    def _read_credentials(self) -> tuple[dict[str, str], ServerVerification]:
-        """Return the headers of a request, and the verification of the API server."""
+    def _connect(self, ca: str) -> client.Connection:
+        try:
+            return client.Connection(self._server, client.trust_ca_text(ca))
+        except (OSError, ValueError) as error:
+            raise ProgramError(f"can't read the service account: {error}") from error
+
+    def _read_credentials(self) -> tuple[dict[str, str], str]:
+        """Return the headers of a request, and the API server's CA."""
         try:
             token = (self._account / "token").read_text().strip()
-            trust = client.trust_ca(str(self._account / "ca.crt"))
+            ca = (self._account / "ca.crt").read_text(encoding="ascii", errors="ignore")
         except (OSError, ValueError) as error:
             raise ProgramError(f"can't read the service account: {error}") from error
         headers = {"Accept": "application/json", "Content-Type": "application/json", "Authorization": f"Bearer {token}"}
-        return headers, trust
+        return headers, ca
 
 
 @contextmanager

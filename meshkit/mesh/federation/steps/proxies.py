@@ -12,7 +12,7 @@ from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.concurrent_calls import call_each
-from meshkit.mesh.consul.names import CONSUL_RELEASE, probe_service
+from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, probe_service
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.config_entries import temporary_intentions
@@ -44,7 +44,10 @@ def act(context: Context) -> None:
 
     def prepare(dc: Datacenter) -> None:
         gateway_replacement.finish_interrupted(context, TASK, dc)
-        programs.create_config_maps(context, dc, releases.create_probe_spec(context, dc))
+        wanted = releases.create_probe_spec(context, dc)
+        programs.create_config_maps(context, dc, wanted)
+        if _can_install_early(context, dc):
+            releases.install(context, TASK, dc, wanted)
 
     def ensure(dc: Datacenter) -> None:
         wanted = releases.create_probe_spec(context, dc)
@@ -74,6 +77,12 @@ def act(context: Context) -> None:
         with contextlib.suppress(MeshkitError):
             temporary_intentions.remove(context, temporary_intentions.VERIFICATION)
         raise
+
+
+def _can_install_early(context: Context, datacenter: Datacenter) -> bool:
+    """Return whether a datacenter gets its first probe, whose pod needs no injector and waits for Consul by itself."""
+    needs_others = get_chart(context.federation).pods.admitting or context.federation.gitops
+    return not needs_others and not components.has_object(context, datacenter, "Deployment", PROBE)
 
 
 def _wait_for_primary(context: Context) -> None:

@@ -47,6 +47,7 @@ WARMING = "listener_manager.total_listeners_warming"
 HEAP_SHARE = 0.5
 """The share of the memory limit at which Envoy refuses new work. Open connections and the kernel need the rest."""
 
+RARE_WATCHDOG = {"miss_timeout": "60s", "megamiss_timeout": "120s"}
 BOOTSTRAP = {
     "node": {"id": PROXY, "cluster": PROXY},
     "admin": {"address": create_address("127.0.0.1", ADMIN_PORT)},
@@ -56,6 +57,8 @@ BOOTSTRAP = {
     ],
     # Loading a file takes a multiple of its size for a moment. Envoy would never give that memory back.
     "memory_allocator_manager": {"bytes_to_release": 1 << 20, "memory_release_interval": "1s"},
+    # The watchdogs only count stalls. By default, they wake up Envoy's threads 30 times a second.
+    "watchdogs": {"main_thread_watchdog": RARE_WATCHDOG, "worker_watchdog": RARE_WATCHDOG},
     "stats_config": {"use_all_default_tags": False},
     **RUNTIME,
 }

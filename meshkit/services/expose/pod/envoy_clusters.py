@@ -29,9 +29,18 @@ RENEWAL_S = 15
 RENEWAL = {"max_connection_duration": f"{RENEWAL_S}s"}
 """After this time, new requests use a new connection, so that an old mesh gateway can end without failures."""
 
-WAN_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "1.5s"}}
-LOCAL_PINGS = {"connection_keepalive": {"interval": "1s", "timeout": "10s"}}
-"""Pings that end a broken connection to a peer soon, so that the agent's next request uses a new one."""
+WAN_PINGS = {"connection_keepalive": {"connection_idle_interval": "0.1s", "timeout": "1.5s"}}
+LOCAL_PINGS = {"connection_keepalive": {"connection_idle_interval": "0.1s", "interval": "5s", "timeout": "10s"}}
+"""Pings that end a broken connection to a peer soon, so that the agent's next request uses a new one.
+
+Each ping travels with a request, because each further packet wakes up both gateways and both proxies.
+"""
+
+WAN_CONNECT_S = 1.75
+"""The time after which the agent's connection to a remote peer counts as broken if it has not opened."""
+
+SEARCHING_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "1.5s"}}
+"""While a node may be lost, spare connections wait without requests."""
 
 DISTANT_PINGS = {"connection_keepalive": {"interval": "0.25s", "timeout": "7s"}}
 """Envoy times the first ping while it still connects, so that ping's answer takes three round trips."""
@@ -94,9 +103,15 @@ def create_clusters(view: View, routings: Routings) -> Iterator[Json]:
 def _create_peer_cluster(view: View, identity: str) -> Json:
     detour = view.get_detour(identity)
     is_local = view.peers[identity]["datacenter"] == view.config["datacenter"]
-    remote_pings = DISTANT_PINGS if detour.is_distant else WAN_PINGS
-    http2 = create_http2(view.limits["window_bytes"]) | (LOCAL_PINGS if is_local else remote_pings)
+    http2 = create_http2(view.limits["window_bytes"])
     cluster = _create_mesh_cluster(view, f"peer.{identity}", identity)
+    if is_local:
+        http2 |= LOCAL_PINGS
+    elif detour.is_distant:
+        http2 |= DISTANT_PINGS
+    else:
+        http2 |= SEARCHING_PINGS if detour.status_timeout_s else WAN_PINGS
+        cluster["connect_timeout"] = f"{WAN_CONNECT_S}s"
     if detour.status_timeout_s:
         http2 |= {"max_concurrent_streams": 1}
         cluster |= PARALLEL_ATTEMPTS

@@ -26,6 +26,9 @@ SHARED_VARIABLE = "SHARED_PROXIES"
 ALL = "*"
 """In the traffic rules: all services of a datacenter."""
 
+CONTROLLER_EXPOSURES = "meshkit-system/"
+"""The start of the names of the exposures through which controllers read each other's exports."""
+
 EXPORT_SEPARATOR = "_"
 """An exported Service has the name ``SERVICE_NAMESPACE``. No other exposure's name has this character."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from urllib.parse import urlencode
 
 from meshkit.base.pod import kubernetes
@@ -28,6 +28,10 @@ from meshkit.services.expose.pod.view import Json
 
 SERVICES_S = 5.0
 OBJECTS_S = 30.0
+
+SETTLED_S = 5.0
+OWN_POLL_S = 2.0
+"""The time for which Envoy may still load new files, and the pause between later polls of the proxy itself."""
 
 
 def watch(api: str, resource: str, **selectors: str) -> Iterator[list[Json]]:
@@ -117,6 +121,9 @@ class PeerTask(Task):
         self._identity = identity
         self._report = report
         self._watcher = PeerWatcher(identity)
+        self._versions: Mapping[str, str] = {}
+        self._changed_at = 0.0
+        self._polled_at = 0.0
 
     def publish(self, error: Exception | None) -> None:
         """Close the connection after a bug, which can leave a response unread."""
@@ -128,10 +135,25 @@ class PeerTask(Task):
             self._watcher.close()
             self.stop()
             return None
+        if not self._needs_poll():
+            return USED_POLL_S
         latest = self._watcher.poll()
         self._state.update_peer(self._identity, before=self._report, after=latest)
         self._report = latest
         return USED_POLL_S if self._state.get().applied.is_used(self._identity) else SPARE_POLL_S
+
+    def _needs_poll(self) -> bool:
+        """Return False for most polls of the proxy itself, whose answer changes only with its Envoy's files."""
+        snapshot = self._state.get()
+        now = time.monotonic()
+        if snapshot.versions != self._versions:
+            self._versions = snapshot.versions
+            self._changed_at = now
+        is_settled = now - self._changed_at > SETTLED_S and not self._report.problem
+        if snapshot.view.is_own(self._identity) and is_settled and now - self._polled_at < OWN_POLL_S:
+            return False
+        self._polled_at = now
+        return True
 
 
 def resolve_peers(state: SharedState) -> None:

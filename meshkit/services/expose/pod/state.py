@@ -14,6 +14,7 @@ from typing import Any, TypedDict, Unpack
 from meshkit.services.expose.pod.consul_values import ConsulValues
 from meshkit.services.expose.pod.endings import Endings
 from meshkit.services.expose.pod.hop_results import Series
+from meshkit.services.expose.pod.names import CONTROLLER_EXPOSURES
 from meshkit.services.expose.pod.outcomes import Failures
 from meshkit.services.expose.pod.peers import PeerReport
 from meshkit.services.expose.pod.record_sampling import Sampling
@@ -34,10 +35,9 @@ class Applied:
         return self.routings.get(port["key"], Routing())
 
     def is_used(self, identity: str) -> bool:
-        """Return whether a peer gets new requests or connections."""
-        return any(
-            port["peers"].get(name) == identity for port in self.view.imports for name in self.get_routing(port).weights
-        )
+        """Return whether a peer gets new requests or connections of applications."""
+        ports = (each for each in self.view.imports if not each["exposure"].startswith(CONTROLLER_EXPOSURES))
+        return any(port["peers"].get(name) == identity for port in ports for name in self.get_routing(port).weights)
 
 
 @dataclass(frozen=True)
