@@ -113,6 +113,12 @@ def test_bench_expose_times_exports(tmp_path):
 
 
 @pytest.mark.lab
+def test_bench_expose_measures_idle_pods(tmp_path):
+    cores = run_benchmark("bench-expose", tmp_path, "idle")["idle"]["meshkit"]
+    assert cores["total"] > cores["meshkit-proxy"] > 0
+
+
+@pytest.mark.lab
 def test_bench_expose_measures_everyday_events(tmp_path):
     figures = run_benchmark("bench-expose", tmp_path, "new_export", "failing_pod", "replaced_pods")
     assert figures["new_export"]["ratio"] > 0

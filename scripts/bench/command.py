@@ -44,6 +44,7 @@ def add_chart_options(to: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace, measure: Callable[[], Figures], table: Callable[[Figures], Table]) -> Figures:
     """Measure, print the table, write the JSON file and return the figures. Exit if a measurement fails."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # with it, each command would compile all modules again
     os.environ.setdefault(interpreter.COMPILED_VARIABLE, "0")  # new lab clusters get a Python like the published one
     try:
         figures = measure()

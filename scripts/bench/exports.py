@@ -83,11 +83,12 @@ def open_clusters(names: Sequence[str], delay: str) -> Iterator[Sequence[Kube]]:
             caller.connect(*ExistingFederation().choice.find(caller)) as context,
         ):
             clusters = [context.kube[name] for name in names]
-            _install(clusters)
+            install(clusters)
             yield clusters
 
 
-def _install(clusters: Sequence[Kube]) -> None:
+def install(clusters: Sequence[Kube]) -> None:
+    """Run a server in each cluster, and a client in the first one."""
     for kube in clusters:
         kube.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}})
         kube.apply(plain_app.create_deployment(NAMESPACE, plain_app.create_server(kube.context)))

@@ -79,10 +79,10 @@ def end(process: subprocess.Popen[str]) -> None:
         process.wait()
 
 
-def cpu_s(pid: int) -> float:
-    """Return the CPU time that a process has used, in seconds."""
+def cpu_s(pid: int, *, with_children: bool = False) -> float:
+    """Return the CPU time that a process has used, in seconds. Children count after their end."""
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
+    return sum(map(int, fields[11 : 15 if with_children else 13])) / TICKS
 
 
 def quantile(values: Sequence[float], share: float) -> float:

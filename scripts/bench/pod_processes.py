@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.kubernetes import get_value
-from meshkit.clusters.backends.base.kube import Kube
+from meshkit.clusters.backends.base.kube import Kube, Manifest
 from meshkit.lab import cgroups
 from meshkit.lab.command import run
 
@@ -19,18 +19,23 @@ SOCKET_MEMORY = re.compile(r"skmem:\(r(\d+),rb\d+,t\d+,tb\d+,f(\d+),w(\d+)")
 
 def find(kube: Kube, namespace: str, selector: str, program: str) -> list[int]:
     """Return the IDs of a program's processes in some pods. Raise MeshkitError if there are none."""
-    containers = [
-        status.get("containerID", "").rpartition("/")[2]
-        for pod in kube.list("Pod", namespace, selector=selector)
-        for status in get_value(pod, "status.containerStatuses") or ()
-    ]
-    found = [pid for pid, groups in _list_processes(program) if any(each and each in groups for each in containers)]
+    found = find_in_pods(kube.list("Pod", namespace, selector=selector), program)
     if not found:
         raise MeshkitError(
             f"no pod with the labels {selector} runs {program}",
             hint=f"list the pods: kubectl --context {kube.context} -n {namespace} get pods",
         )
     return found
+
+
+def find_in_pods(pods: Iterable[Manifest], program: str) -> list[int]:
+    """Return the IDs of a program's processes in these pods."""
+    containers = [
+        status.get("containerID", "").rpartition("/")[2]
+        for pod in pods
+        for status in get_value(pod, "status.containerStatuses") or ()
+    ]
+    return [pid for pid, groups in _list_processes(program) if any(each and each in groups for each in containers)]
 
 
 def read_memory(pid: int) -> dict[str, int]:

@@ -31,13 +31,22 @@ class PodChecker:
     def __init__(self, state: SharedState) -> None:
         self._state = state
         self._ended: set[Address] = set()
+        self._own = ""
 
     def __call__(self) -> None:
         """Check all pods once. Ignore a pod that has refused a connection, because DNS lists it after its end."""
         view = self._state.get().view
         groups = [set(group) for group in (view.gateway_pods, view.find_proxies()) if len(group) > 1]
         pods = set[Address]().union(*groups)
-        accepted, refused = _connect(pods)
+        self._own = self._own or _find_own_address(pods)
+        own = {pod for pod in pods if pod[0] == self._own}
+        accepted, refused = _connect(pods - own)
+        if accepted == pods - own:  # the own pod matters only for comparison
+            accepted |= own
+        else:
+            accepted_own, refused_own = _connect(own)
+            accepted |= accepted_own
+            refused |= refused_own
         silent = pods - accepted - refused
         if suspects := silent - view.silent_pods:
             accepted_later, refused_later = _connect(suspects)
@@ -56,6 +65,15 @@ def resolve_gateways(state: SharedState) -> None:
         with suppress(OSError):
             addresses = socket.gethostbyname_ex(pods["host"])[2]
             state.update_view(gateway_pods=tuple((address, pods["port"]) for address in sorted(addresses)))
+
+
+def _find_own_address(pods: Collection[Address]) -> str:
+    """Return the address from which this pod connects to others, or an empty string. This sends no packet."""
+    with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as unused:
+        if pods:
+            unused.connect(min(pods))
+            return str(unused.getsockname()[0])
+    return ""
 
 
 def _connect(pods: Collection[Address]) -> tuple[set[Address], set[Address]]:

@@ -1,11 +1,15 @@
 """Test how the proxy's agent handles the errors of its tasks, and when it is ready."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from meshkit.base.model.shared_exposure import expose_controllers
 from meshkit.base.pod.errors import ProgramError
 from meshkit.services.expose.pod import envoy, readers
 from meshkit.services.expose.pod.agent import FIRST_POLLS, POLL_S, RETRY_S, Agent, ProxyTask
-from meshkit.services.expose.pod.peers import PeerReport, PeerWatcher
+from meshkit.services.expose.pod.names import CONTROLLER_EXPOSURES
+from meshkit.services.expose.pod.peers import USED_POLL_S, PeerReport, PeerWatcher
 from meshkit.services.expose.pod.state import Applied
 from meshkit.services.expose.pod.view import View
 
@@ -65,3 +69,29 @@ def test_proxy_waits_for_first_polls_and_then_stays_ready(agent, monkeypatch):
         agent.state.update_peer("peer", before=agent.state.get().peers["peer"], after=PeerReport(polls=polls))
         found.append(agent.is_ready())
     assert found == [False, True, True]
+
+
+def test_proxy_polls_itself_rarely_unless_its_files_change(agent, monkeypatch):
+    state = agent.state
+    now = [1000.0]
+    polled = []
+    monkeypatch.setattr(readers, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    monkeypatch.setattr(View, "is_own", lambda *_: True)
+    monkeypatch.setattr(PeerWatcher, "poll", lambda _: polled.append(now[0]) or PeerReport(problem=""))
+    task = readers.PeerTask(state, "peer", state.get().peers["peer"])
+
+    def count_polls(seconds):
+        polled.clear()
+        for _ in range(int(seconds / USED_POLL_S)):
+            now[0] += USED_POLL_S
+            task.run_once()
+        return len(polled)
+
+    assert count_polls(4) == 2
+    state.record(versions={"destination": "new"})
+    assert count_polls(4) == 16
+
+
+def test_only_exposures_of_controllers_have_their_prefix():
+    (exposure,) = expose_controllers(["aks"], "clusterset.local")
+    assert exposure.full_name.rpartition("/")[0] + "/" == CONTROLLER_EXPOSURES
