@@ -66,7 +66,7 @@ def test_failed_update_suggests_no_removal(meshkit, world):
 def test_unfinished_primary_of_working_secondary_never_suggests_destroy(meshkit, world, monkeypatch):
     meshkit("federate", "aks", "eks")
     world.clusters["aks"].delete(Ref("Deployment", PROBE, "consul"))
-    monkeypatch.setattr(runner, "run", fail_with(MeshkitError("denied")))
+    monkeypatch.setattr(runner, "run_again", fail_with(MeshkitError("denied")))
     left, again = get_notes(meshkit("federate"))
     assert left.startswith("left in aks: ")
     assert again == "to continue, run the command again"

@@ -17,6 +17,7 @@ from meshkit.clusters import background_installs, concurrent_calls
 SOURCE = Path(threads.__file__).parents[2]
 STORES_EXCEPTIONS = {"ThreadPoolExecutor", "ProcessPoolExecutor", "Future", "ensure_future", "create_task"}
 READ_RESULTS = {
+    "clusters/wrappers/shared_reads.py": "raises the exception in the thread that stores it",
     "lab/traffic/api_path.py": "asyncio logs the exception of a task that has no references left",
     "base/process/threads.py": "the pool reads all futures",
     "clusters/backends/helm_command.py": "it reads its only future, and asyncio logs a task's unread exception",

@@ -620,6 +620,13 @@ spec:
                     int_value: 131072
                     level: 6
                     name: 25
+              watchdogs:
+                main_thread_watchdog:
+                  megamiss_timeout: 120s
+                  miss_timeout: 60s
+                worker_watchdog:
+                  megamiss_timeout: 120s
+                  miss_timeout: 60s
           env:
             # Without a limit, this is the node's memory.
             - name: MEMORY_LIMIT

@@ -41,7 +41,7 @@ class PodChecker:
         self._own = self._own or _find_own_address(pods)
         own = {pod for pod in pods if pod[0] == self._own}
         accepted, refused = _connect(pods - own)
-        if accepted == pods - own:  # the own pod matters only for comparison
+        if accepted and accepted == pods - own:  # the own pod matters only for comparison
             accepted |= own
         else:
             accepted_own, refused_own = _connect(own)
