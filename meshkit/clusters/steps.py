@@ -72,7 +72,8 @@ class _Planner(Generic[S]):
         self._errors.clear()
 
     def _plan_together(self) -> None:
-        steps, self._waiting = self._waiting, ()
+        steps = self._waiting
+        self._waiting = ()
         sessions = {name: replace(self._session, observe=events.append) for name, events in self._events.items()}
         with shared_reads.shared(self._session.clock):
             self._plans, errors = call_all({step.name: partial(step.plan, sessions[step.name]) for step in steps})

@@ -64,7 +64,7 @@ def _measure_one(program: str, delay: str, *, is_quick: bool) -> Figures:
 
 def _find_processes(kube: Kube) -> dict[int, str]:
     """Return the workload of each lasting process. A shell's time includes that of its commands."""
-    found = {}
+    found: dict[int, str] = {}
     for namespace, selector in PODS.items():
         for pod in kube.list("Pod", namespace, selector=selector):
             owner = pod["metadata"]["ownerReferences"][0]["name"]

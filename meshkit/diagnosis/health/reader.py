@@ -113,6 +113,7 @@ def has_schedule(session: AnySession, cluster: Cluster) -> bool:
 
 
 def _read_state(context: Context) -> FederationState:
+    state: FederationState
     state, nodes, volumes = call_together(
         partial(observe.observe, context, drift.create_finder(context)),
         partial(placement.read_nodes, context, context.clusters),

@@ -99,19 +99,11 @@ def act(context: Context) -> None:
 
 def _start_install(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
     """Install Consul. Meanwhile, store the programs for the step ``proxies``, because helm mostly waits."""
-    calls = [
-        partial(
-            releases.start_install,
-            context,
-            TASK,
-            datacenter,
-            releases.create_consul_spec(context, datacenter, addresses),
-        )
-    ]
+    consul = releases.create_consul_spec(context, datacenter, addresses)
+    calls = [partial(releases.start_install, context, TASK, datacenter, consul)]
     if not context.federation.gitops:
-        calls.append(
-            partial(programs.create_config_maps, context, datacenter, releases.create_probe_spec(context, datacenter))
-        )
+        probe = releases.create_probe_spec(context, datacenter)
+        calls.append(partial(programs.create_config_maps, context, datacenter, probe))
     write_each(lambda call: call(), calls)
 
 
