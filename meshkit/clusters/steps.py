@@ -77,7 +77,8 @@ class _Planner(Generic[S]):
         sessions = {name: replace(self._session, observe=events.append) for name, events in self._events.items()}
         with shared_reads.shared(self._session.clock):
             self._plans, errors = call_all({step.name: partial(step.plan, sessions[step.name]) for step in steps})
-        # A plan may have failed only because it needs what an earlier one prepares, such as a downloaded chart.
+        # Keep only the error of the first step that others depend on. Other failed plans are made again in turn,
+        # because they may need what that step prepares, such as a downloaded chart.
         first = next((step.name for step in steps if not step.is_independent), "")
         self._errors = {name: error for name, error in errors.items() if name == first}
 

@@ -44,11 +44,7 @@ def trust_ca_text(pem: str, server_name: str = "") -> ServerVerification:
     """Return a verification with only this CA. Raise OSError or ValueError if the text has no certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=pem)
-    return _create_verification(context, server_name)
-
-
-def _create_verification(context: ssl.SSLContext, server_name: str) -> ServerVerification:
-    """Accept certificates without key identifiers, as Go does. Older clusters have them, and Python 3.13 refuses."""
+    # Accept certificates without key identifiers, as Go does. Older clusters have them, and Python 3.13 refuses.
     context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     return ServerVerification(context, server_name)
 

@@ -31,7 +31,7 @@ def read_credentials(ca_file: str, token_file: str = "") -> Credentials:
 
 @dataclass(frozen=True)
 class ConsulClient:
-    """A client that threads can share. Each request gets the current credentials, because rotations replace them."""
+    """A client that threads can share. ``connect`` reads the credentials again, because rotations replace them."""
 
     url: str
     server_name: str
@@ -82,5 +82,5 @@ class ConsulConnection:
             raise ProgramError(f"Consul did not return JSON for {page}") from error
 
     def close(self) -> None:
-        """End the use of the connection."""
+        """Give the connection back for later requests."""
         self._kept.give_back()
