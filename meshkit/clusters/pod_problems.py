@@ -25,6 +25,9 @@ UNBOUND_CLAIMS = "unbound immediate PersistentVolumeClaims"
 SCALING_EVENTS = frozenset({"TriggeredScaleUp", "Nominated"})
 """Reasons of the events with which the Cluster Autoscaler and Karpenter report a new node for a pod."""
 
+SLOW_START = re.compile(r"^(Readiness|Startup) probe failed|failed to sync (configmap|secret) cache")
+"""Warnings during a normal start. A busy kubelet reports failed probes seconds before it updates the pod's phase."""
+
 # Seconds for which a permanent and a possibly temporary problem must last before meshkit stops waiting. Permanent
 # problems need a limit too, because pods of the previous revision exist for a few more seconds.
 FINAL_S = 10.0
@@ -228,6 +231,7 @@ def _check_start(name: str, events: Sequence[Manifest], hint: str, rules: PodRul
     if latest.get("reason") == "Failed":  # a busy kubelet reports a failed pull in the pod's status seconds later
         latest = _find_failed_pull(events) or latest
     if latest.get("type") == "Warning" or latest.get("reason") == "Pulling":
-        text = f"pod {name}: {' '.join(str(latest.get('message')).split())}"
-        return PodProblem(text, hint, is_normal=rules.is_expected(name, latest) or latest.get("type") != "Warning")
+        message = " ".join(str(latest.get("message")).split())
+        is_slow = latest.get("type") != "Warning" or bool(SLOW_START.search(message))
+        return PodProblem(f"pod {name}: {message}", hint, is_normal=is_slow or rules.is_expected(name, latest))
     return None

@@ -31,7 +31,7 @@ def wait_for(reason: str, message: str = "", **status: Any) -> dict[str, Any]:
 
 def add_event(cluster: FakeCluster, about: str, reason: str, message: str, at: int = 0) -> None:
     metadata = {"name": f"{about}-{reason}-{at}", "namespace": "consul"}
-    kind = "Warning" if "Failed" in reason else "Normal"
+    kind = "Warning" if "Failed" in reason or reason == "Unhealthy" else "Normal"
     event = {"reason": reason, "message": message, "type": kind, "lastTimestamp": f"2026-01-01T12:00:{at:02}Z"}
     cluster.put({"kind": "Event", "metadata": metadata, "involvedObject": {"name": about}, **event})
 
@@ -235,6 +235,23 @@ def test_latest_event_explains_pending_pod(reason: str) -> None:
     add_event(cluster, "consul-server-0", reason, "the\n  reason", 2)
     problem = find(create_pod(wait_for("ContainerCreating")), cluster)
     assert (problem.text, problem.limit_s) == ("pod consul-server-0: the reason", math.inf)
+
+
+@pytest.mark.parametrize(
+    ("reason", "message", "is_normal"),
+    [
+        ("Unhealthy", "Readiness probe failed: HTTP probe failed with statuscode: 503", True),
+        ("Unhealthy", "Startup probe failed: dial tcp 10.1.0.2:9100: connect: connection refused", True),
+        ("FailedMount", 'MountVolume.SetUp failed for volume "a" : failed to sync secret cache: timed out', True),
+        ("FailedMount", 'MountVolume.SetUp failed for volume "a" : secret "a" not found', False),
+        ("Unhealthy", "Liveness probe failed: HTTP probe failed with statuscode: 503", False),
+    ],
+)
+def test_warnings_of_busy_kubelet_are_only_progress(reason, message, is_normal):
+    cluster = FakeCluster("aks")
+    add_event(cluster, "consul-server-0", reason, message)
+    problem = find(create_pod(wait_for("PodInitializing")), cluster)
+    assert (problem.text, problem.is_normal) == (f"pod consul-server-0: {message}", is_normal)
 
 
 @pytest.mark.parametrize(
