@@ -85,7 +85,8 @@ def run(
         "config/spare-entries": "3",
         "config/spare.json": '{"ID": "spare-@NUMBER@"}',
         **{f"secrets/{name}/value": f"{name}-token\n" for name in TOKENS},
-        **{f"config/{name}.json": json.dumps({"ID": name}) for name in ("registration", "service", "sidecar")},
+        **{f"config/{name}.json": json.dumps({"ID": name}) for name in ("registration", "service")},
+        "config/sidecar.json": json.dumps({"Upstreams": [{"Datacenter": "eks"}, {"Datacenter": "gke"}]}, indent=2),
     }
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)

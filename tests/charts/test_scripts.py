@@ -107,6 +107,30 @@ def test_envoy_resolves_only_service_of_servers(tmp_path, script):
     assert before == after == other
 
 
+@pytest.mark.parametrize(
+    ("catalog", "failures", "asked"),
+    [("[]", 2, ["eks", "eks", "eks", "gke"]), ("[]", 1000, ["eks"] * 4), ("[{}]", 1000, [])],
+    ids=["late datacenter", "lost datacenter", "later pod"],
+)
+def test_only_first_sidecar_waits_for_other_datacenters(tmp_path, catalog, failures, asked):
+    curl = f"""#!/bin/sh
+for url; do :; done
+case $url in
+  */catalog/service/proxy) echo '{catalog}' ;;
+  */status/leader*) echo "${{url#*dc=}}" >> asked; [ "$(wc -l < asked)" -gt {failures} ] ;;
+  *) echo '{{"ActiveRootID": "a1"}}' ;;
+esac
+"""
+    (tmp_path / "asked").touch()
+    (tmp_path / "bin").mkdir()
+    (tmp_path / "bin" / "date").write_text("#!/bin/sh\necho $((4 * $(wc -l < asked)))\n")  # each request takes 4 s
+    (tmp_path / "bin" / "date").chmod(0o700)
+
+    done = run(tmp_path, SIDECAR, curl=curl)
+
+    assert (done.code, done.read("asked").split()) == (0, asked)
+
+
 def test_gateway_that_waits_for_servers_handles_sigterm(tmp_path: Path) -> None:
     # The first process of a container gets only the signals that it handles. Others end this process with -15.
     done = run(tmp_path, GATEWAY, curl='#!/bin/sh\nkill -TERM "$SCRIPT_PID"\nexit 7\n')

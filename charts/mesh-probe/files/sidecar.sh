@@ -15,25 +15,34 @@ pause() {
   sleep 0.25
 }
 
-for name in service sidecar; do
+request() { # request PATH [OPTION...]: call Consul's API
+  url="https://$CONSUL_TLS_SERVER_NAME:8501/v1/$1"
+  shift
+  curl --silent --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
+    --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" "$@" "$url"
+}
+
+register() {
+  name=$1
   sed "s/@POD_IP@/$POD_IP/g" "/config/$name.json" > "$work/$name.json"
   last=
-  until reason=$(curl --silent --show-error --fail-with-body --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
-    --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" --request PUT --header "@$work/header" \
-    --data-binary "@$work/$name.json" "https://$CONSUL_TLS_SERVER_NAME:8501/v1/catalog/register" 2>&1); do
+  until reason=$(request catalog/register --show-error --fail-with-body --request PUT --header "@$work/header" \
+    --data-binary "@$work/$name.json" 2>&1); do
     code=$?
     [ "$reason" = "$last" ] || echo "$name not registered yet: $reason"
     last=$reason
     pause "$code"
   done
-done
+}
+
+register service
+earlier=$(request "catalog/service/$PROXY_ID" --fail --header "@$work/header") || earlier=unknown
+register sidecar
 rm "$work/header"
 echo "registered with $POD_IP"
 
 # Start Envoy after the datacenter has its Connect CA. Before that, Consul rejects Envoy, which then waits longer each time.
-until roots=$(curl --silent --fail --connect-timeout "$connect_s" --max-time 5 --cacert "$CONSUL_CACERT" \
-  --connect-to "$CONSUL_TLS_SERVER_NAME:8501:$SERVER_HOST:8501" \
-  "https://$CONSUL_TLS_SERVER_NAME:8501/v1/connect/ca/roots") && echo "$roots" | grep -q '"ActiveRootID": *"[^"]'; do
+until roots=$(request connect/ca/roots --fail) && echo "$roots" | grep -q '"ActiveRootID": *"[^"]'; do
   pause $?
 done
 
@@ -77,3 +86,14 @@ edit '"inline_string": "-----BEGIN.*' "\"path_config_source\": {\"path\": \"$wor
 servers='/"name": "local_agent"/,/"port_value"/'
 sed -i -e "${servers}s|\"type\": \"STATIC\"|\"type\": \"LOGICAL_DNS\", \"dns_lookup_family\": \"V4_PREFERRED\"|" \
   -e "${servers}s|\"address\": \"[^\"]*\"|\"address\": \"$SERVER_HOST\"|" "$work/bootstrap.json"
+
+# A datacenter's first sidecar waits briefly for its upstreams' datacenters, which may still be joining. After failed queries,
+# Consul pauses longer each time, and Envoy gets no listeners meanwhile. Later pods must also start quickly in an outage.
+if [ "$earlier" = "[]" ]; then
+  end=$(($(date +%s) + 15))
+  for datacenter in $(sed -n 's/.*"Datacenter": *"\([^"]*\)".*/\1/p' "$work/sidecar.json"); do
+    until [ "$(date +%s)" -ge "$end" ] || request "status/leader?dc=$datacenter" --fail > /dev/null; do
+      pause $?
+    done
+  done
+fi

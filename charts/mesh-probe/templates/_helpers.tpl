@@ -100,6 +100,13 @@ certificate and one intention.
 {{- dict "static_resources" (dict "listeners" (list $listener) "clusters" $clusters) | toPrettyJson }}
 {{- end }}
 
+{{/* The options of both Envoys. Watchdogs only count stalls, and by default wake up each thread ten times a second. */}}
+{{- define "probe.envoyOptions" -}}
+{{- $rare := dict "miss_timeout" "60s" "megamiss_timeout" "120s" -}}
+{{- $config := dict "watchdogs" (dict "main_thread_watchdog" $rare "worker_watchdog" $rare) -}}
+--concurrency, "1", --log-level, {{ .Values.logLevel }}, --disable-hot-restart, --config-yaml, {{ toJson $config | squote }}
+{{- end }}
+
 {{/* Upstream ports begin at 9101. */}}
 {{- define "probe.agentPort" -}}
 9100

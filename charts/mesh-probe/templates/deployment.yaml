@@ -76,7 +76,7 @@ spec:
           image: {{ .Values.image }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
           command: [/usr/local/bin/envoy]
-          args: [--config-path, /config/echo.json, --concurrency, "1", --log-level, {{ .Values.logLevel }}, --disable-hot-restart]
+          args: [--config-path, /config/echo.json, {{ include "probe.envoyOptions" . }}]
           securityContext: {{- include "probe.containerSecurity" . | nindent 12 }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
@@ -86,7 +86,7 @@ spec:
           image: {{ .Values.image }}
           imagePullPolicy: {{ .Values.imagePullPolicy }}
           command: [/usr/local/bin/envoy]
-          args: [--config-path, /envoy/bootstrap.json, --concurrency, "1", --log-level, {{ .Values.logLevel }}, --disable-hot-restart]
+          args: [--config-path, /envoy/bootstrap.json, {{ include "probe.envoyOptions" . }}]
           ports:
             - {name: sidecar, containerPort: 20000}
             {{- range .Values.upstreams }}

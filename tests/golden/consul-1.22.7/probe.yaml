@@ -618,7 +618,7 @@ spec:
           image: docker.io/envoyproxy/envoy:v1.36.13
           imagePullPolicy: IfNotPresent
           command: [/usr/local/bin/envoy]
-          args: [--config-path, /config/echo.json, --concurrency, "1", --log-level, warning, --disable-hot-restart]
+          args: [--config-path, /config/echo.json, --concurrency, "1", --log-level, warning, --disable-hot-restart, --config-yaml, '{"watchdogs":{"main_thread_watchdog":{"megamiss_timeout":"120s","miss_timeout":"60s"},"worker_watchdog":{"megamiss_timeout":"120s","miss_timeout":"60s"}}}']
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -637,7 +637,7 @@ spec:
           image: docker.io/envoyproxy/envoy:v1.36.13
           imagePullPolicy: IfNotPresent
           command: [/usr/local/bin/envoy]
-          args: [--config-path, /envoy/bootstrap.json, --concurrency, "1", --log-level, warning, --disable-hot-restart]
+          args: [--config-path, /envoy/bootstrap.json, --concurrency, "1", --log-level, warning, --disable-hot-restart, --config-yaml, '{"watchdogs":{"main_thread_watchdog":{"megamiss_timeout":"120s","miss_timeout":"60s"},"worker_watchdog":{"megamiss_timeout":"120s","miss_timeout":"60s"}}}']
           ports:
             - {name: sidecar, containerPort: 20000}
             - {name: upstream-9102, containerPort: 9102}

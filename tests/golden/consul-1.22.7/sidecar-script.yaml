@@ -1,10 +1,12 @@
 calls:
-- curl --silent --show-error --fail-with-body --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to
-  server.aks.consul:8501:consul-server-api:8501 --request PUT --header @envoy/header --data-binary @envoy/service.json https://server.aks.consul:8501/v1/catalog/register
-- curl --silent --show-error --fail-with-body --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to
-  server.aks.consul:8501:consul-server-api:8501 --request PUT --header @envoy/header --data-binary @envoy/sidecar.json https://server.aks.consul:8501/v1/catalog/register
-- curl --silent --fail --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to server.aks.consul:8501:consul-server-api:8501
-  https://server.aks.consul:8501/v1/connect/ca/roots
+- curl --silent --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to server.aks.consul:8501:consul-server-api:8501
+  --show-error --fail-with-body --request PUT --header @envoy/header --data-binary @envoy/service.json https://server.aks.consul:8501/v1/catalog/register
+- curl --silent --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to server.aks.consul:8501:consul-server-api:8501
+  --fail --header @envoy/header https://server.aks.consul:8501/v1/catalog/service/proxy
+- curl --silent --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to server.aks.consul:8501:consul-server-api:8501
+  --show-error --fail-with-body --request PUT --header @envoy/header --data-binary @envoy/sidecar.json https://server.aks.consul:8501/v1/catalog/register
+- curl --silent --connect-timeout 0.4 --max-time 5 --cacert /consul/tls/ca/ca.crt --connect-to server.aks.consul:8501:consul-server-api:8501
+  --fail https://server.aks.consul:8501/v1/connect/ca/roots
 - consul connect envoy -proxy-id=proxy -node-name=node -grpc-addr=https://consul-server-api:8503 -grpc-ca-file=/consul/tls/ca/ca.crt
   -envoy-ready-bind-address=192.0.2.20 -envoy-ready-bind-port=20200 -ignore-envoy-compatibility -bootstrap
 envoy/bootstrap.json:
