@@ -90,6 +90,11 @@ def call_together(*calls: Call) -> list[Any]:
     return call_each(lambda call: call(), calls)
 
 
+def collect_together(*finders: Callable[[], Iterable[T]]) -> list[T]:
+    """Run generators like ``call_each``, and return all their items in order."""
+    return [item for items in call_each(lambda find: list(find()), finders) for item in items]
+
+
 def _run_calls(waiting: deque[_RunningCall], changed: threading.Condition, timeout_s: float, limit: int) -> None:
     """Start the calls and wait for them. The caller holds the lock of ``changed``."""
     deadlines: dict[_RunningCall, float] = {}

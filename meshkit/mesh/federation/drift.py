@@ -5,13 +5,12 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache, partial
-from itertools import chain
 
 from meshkit.base import denials
 from meshkit.base.errors import MeshkitError, NotFoundError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import collect_together
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding_state
@@ -50,7 +49,7 @@ def create_finder(context: Context) -> Callable[[Datacenter], tuple[str, ...]]:
 
 def _find_changes(
     context: Context, datacenter: Datacenter, get_addresses: Callable[[], Mapping[str, str]]
-) -> Iterator[Change]:
+) -> list[Change]:
     context.state.require_complete()
     calls = [partial(_find_dns_changes, context, datacenter)]
     if context.state.identity() and context.state.ca_certificate():
@@ -58,7 +57,7 @@ def _find_changes(
         calls.append(partial(_find_release_changes, context, datacenter, get_addresses))
     elif datacenter.primary:  # raise the reason if that is a missing permission
         shared_state.read(context.kube[datacenter.name], datacenter.namespace)
-    return chain.from_iterable(call_each(lambda find: list(find()), calls))
+    return collect_together(*calls)
 
 
 def _find_dns_changes(context: Context, datacenter: Datacenter) -> Iterator[Change]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Any
 
 from meshkit.base.errors import ForbiddenError
 from meshkit.base.kubernetes import get_value
@@ -135,16 +136,19 @@ def observe(kube: Kube, datacenter: Datacenter, clock: Clock, for_chart: Sequenc
             "objects": partial(_read_objects, facts, kube, datacenter),
         }
     )
-    unreadable = {p.resource for p in found.get("refused", ()) if p.verb in ("get", "list")}
-    unusable = {"system"} if "namespaces" in unreadable else set()
-    if unreadable & {"namespaces", "configmaps", "storageclasses", "statefulsets", "services", "nodes"}:
-        unusable.add("objects")
-    for name, error in errors.items():
-        if name not in unusable:
-            raise error
-    system = None if "system" in unusable else found["system"]
-    facts = facts if "objects" in unusable else found["objects"]
-    return replace(facts, uid=str(system["metadata"]["uid"]) if system else "", refused=found["refused"])
+
+    def require(name: str) -> Any:
+        if name in errors:
+            raise errors[name]
+        return found[name]
+
+    # Preflight lists the missing permissions, so the errors of these reads would add nothing.
+    refused = require("refused")
+    unreadable = {p.resource for p in refused if p.verb in ("get", "list")}
+    system = None if "namespaces" in unreadable else require("system")
+    if unreadable.isdisjoint({"namespaces", "configmaps", "storageclasses", "statefulsets", "services", "nodes"}):
+        facts = require("objects")
+    return replace(facts, uid=str(system["metadata"]["uid"]) if system else "", refused=refused)
 
 
 def _find_missing_permissions(kube: Kube, needed: Sequence[Permission]) -> tuple[Permission, ...]:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from functools import partial
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
-from meshkit.clusters.concurrent_calls import call_each
+from meshkit.clusters.concurrent_calls import collect_together
 from meshkit.mesh.consul.names import CONSUL_RELEASE, PROBE, probe_service
 from meshkit.mesh.federation import components
 from meshkit.mesh.federation.charts.choice import get_chart
@@ -27,8 +28,8 @@ TASK = "proxies"
 def plan(context: Context) -> tuple[Change, ...]:
     """Return the probes that are not up to date and the workloads that are not ready."""
     finders = (_find_interruptions, _find_schedule_changes, _find_workload_changes)
-    found = context.each(lambda dc: call_each(lambda find: [*find(context, dc)], finders))
-    return tuple(change for parts in found.values() for changes in parts for change in changes)
+    found = context.each(lambda dc: collect_together(*(partial(find, context, dc) for find in finders)))
+    return tuple(change for changes in found.values() for change in changes)
 
 
 def act(context: Context) -> None:

@@ -8,14 +8,13 @@ from __future__ import annotations
 import uuid
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import chain
 
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.consul import Consul
 from meshkit.clusters.backends.base.kube import Manifest
-from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, write_each
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, collect_together, write_each
 from meshkit.mesh.consul import acl, config_entries
 from meshkit.mesh.consul.config_entries import ANY, DEFAULT_DENY, GATEWAY_NAME, GLOBAL, PROXY_DEFAULTS, SERVICE_DEFAULTS
 from meshkit.mesh.consul.names import SERVER_SELECTOR
@@ -38,8 +37,8 @@ def plan(context: Context) -> tuple[Change, ...]:
     primary = context.federation.primary
     try:
         consul = context.consul(primary.name)
-        found = call_each(lambda find: [*find(context, consul)], (_policies, _find_tokens, _find_entries))
-        return tuple(chain.from_iterable(found))
+        finders = (_policies, _find_tokens, _find_entries)
+        return tuple(collect_together(*(partial(find, context, consul) for find in finders)))
     except MeshkitError:
         missing = ("ACL policies and tokens", _DEFAULTS, _LIMITS, "default-deny intention")
     return tuple(Change("create", what, primary.name) for what in missing)
