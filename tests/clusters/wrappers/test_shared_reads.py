@@ -1,9 +1,11 @@
 """Test when reads are shared, and that no wait or lease gets an old object."""
 
+import random
+
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.base.errors import UnreachableError
+from meshkit.base.errors import ForbiddenError, UnreachableError
 from meshkit.base.kubernetes import create_namespace
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.clusters.concurrent_calls import call_each
@@ -59,3 +61,35 @@ def test_wait_reads_again(world):
         assert context.kube["aks"].get(SHOP) is None
         world.clusters["aks"].apply(create_namespace("shop"))
         context.wait("test", "aks", lambda: "" if context.kube["aks"].get(SHOP) else "missing", timeout_s=0)
+
+
+@pytest.mark.parametrize("may_list_all", [True, False])
+@pytest.mark.parametrize("seed", range(5))
+def test_many_namespaces_get_their_own_objects_from_one_list(world, monkeypatch, seed, may_list_all):
+    cluster = world.clusters["aks"]
+    choices = random.Random(seed)
+    namespaces = [f"team-{number}" for number in range(30)]
+    for namespace in namespaces:
+        cluster.apply(create_namespace(namespace))
+        for name in choices.sample("abc", choices.randrange(4)):
+            metadata = {"name": name, "namespace": namespace, "labels": {"app": choices.choice("xy")}}
+            cluster.put({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": metadata})
+    list_objects = cluster.list
+
+    def list_with_rights(kind, namespace="", **options):
+        if not (namespace or may_list_all):
+            raise ForbiddenError("forbidden at the cluster scope")
+        return list_objects(kind, namespace, **options)
+
+    monkeypatch.setattr(cluster, "list", list_with_rights)
+    kube = world.context().kube["aks"]
+
+    def read(namespace):
+        return kube.get(Ref("NetworkPolicy", "a", namespace)), kube.list("NetworkPolicy", namespace, selector="app=x")
+
+    expected = list(map(read, namespaces))
+    before = cluster.faults.calls
+    with shared_reads.shared(world.clock):
+        assert call_each(read, namespaces) == expected
+    requests = shared_reads.SINGLE_NAMESPACES + 1 if may_list_all else len(namespaces)
+    assert cluster.faults.calls - before == 2 * requests
