@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from itertools import product
 
 from bench import plain_app, sidecars
 from bench.command import Figures
@@ -20,6 +21,7 @@ from meshkit.base.model.federation import Datacenter
 from meshkit.cli import terminal
 from meshkit.cli.options import ExistingFederation
 from meshkit.clusters.backends.base.kube import Kube, Manifest, Ref
+from meshkit.clusters.concurrent_calls import call_each
 from meshkit.lab import toolchain
 from meshkit.lab.command import run
 from meshkit.lab.waiting import wait_until
@@ -103,7 +105,7 @@ def install(bench: Bench) -> Iterator[None]:
 
 def delete_exposures(caller: Caller, context: Context) -> None:
     """Delete all exposures of the benchmark in one run."""
-    if own := [each for each in context.federation.exposures if each.namespace == NAMESPACE]:
+    if own := [each for each in context.federation.exposures if each.namespace.startswith(NAMESPACE)]:
         kept = exposures.with_exposures(context, set(context.federation.exposures) - set(own[1:]))
         exposing.delete(caller, kept, own[0].name, sources=(), to=(), dry_run=False)
 
@@ -137,12 +139,38 @@ def expose_more(bench: Bench, services: Sequence[str]) -> None:
         for service in services:
             for dc in (bench.here, bench.there):
                 opened.kube[dc.name].apply(plain_app.create_service(NAMESPACE, service))
-        *first, last = (
-            ExposeRequest(bench.get_sources(each), [bench.here.name], f"{NAME}-{each}") for each in services
-        )
-        context, added = exposing.add_requests(caller, opened, first)
-        exposing.expose(caller, context, last, dry_run=False)
-        verification.verify(context, added)
+        requests = [ExposeRequest(bench.get_sources(each), [bench.here.name], f"{NAME}-{each}") for each in services]
+        _expose_all(caller, opened, requests)
+
+
+@contextmanager
+def expose_in_namespaces(bench: Bench, count: int) -> Iterator[None]:
+    """Run a server in each of several new namespaces, and expose it to the other datacenter until the context exits."""
+    namespaces = [f"{NAMESPACE}-{number}" for number in range(count)]
+    places = list(product(namespaces, (bench.here, bench.there)))
+    try:
+        with bench.connect() as (caller, context):
+            for namespace, dc in places:
+                sidecars.create_namespace(context, namespace, dc)
+            kube = context.kube[bench.there.name]
+            for namespace in namespaces:
+                kube.apply(plain_app.create_deployment(namespace, plain_app.create_server(bench.there.name)))
+                kube.apply(plain_app.create_service(namespace, SERVER))
+            requests = [
+                ExposeRequest([f"{bench.there.name}/{each}/{SERVER}"], [bench.here.name], each) for each in namespaces
+            ]
+            _expose_all(caller, context, requests)
+        yield
+    finally:
+        with bench.connect() as (caller, context):
+            delete_exposures(caller, context)
+            call_each(lambda place: sidecars.delete_namespace(context, *place), places)
+
+
+def _expose_all(caller: Caller, opened: Context, requests: Sequence[ExposeRequest]) -> None:
+    context, added = exposing.add_requests(caller, opened, requests[:-1])
+    exposing.expose(caller, context, requests[-1], dry_run=False)
+    verification.verify(context, added)
 
 
 def create_address(kube: Kube, name: str, app: str, ports: Sequence[Manifest], kind: str = "ClusterIP") -> str:
