@@ -292,6 +292,8 @@ class FakeWan:
 
     def _agent(self, datacenter: str, path: str) -> tuple[int, str]:
         """Return a page of the mesh probe's agent. The agent applies schedules immediately and has no results."""
+        if path.startswith("/proxies"):
+            return 200, "{}"
         if path.startswith("/results"):
             return 200, json.dumps({"source": datacenter, "windows": []})
         found = self.clusters[datacenter].held(Ref("ConfigMap", "mesh-probe-schedule", self.namespace))

@@ -20,7 +20,7 @@ from meshkit.base.pod.errors import QueryError
 from meshkit.base.pod.log import log_event
 from meshkit.base.pod.server import Page, Server, create_json_page, create_server
 from meshkit.probes.evaluation.summary import merge_summaries
-from meshkit.probes.pod import peer_results, responder
+from meshkit.probes.pod import peer_results, proxy_statuses, responder
 from meshkit.probes.pod.chunks import get_end
 from meshkit.probes.pod.config import Config
 from meshkit.probes.pod.daemon import AgentDaemon
@@ -46,7 +46,8 @@ def serve(settings: Config) -> int:
         "/health": pages.health,
     }
     server = create_server(settings.address, settings.listen, by_path)
-    server.local_pages = {"/outages": pages.outages}  # it names addresses, pods and users
+    # These pages name addresses, pods and users.
+    server.local_pages = {"/outages": pages.outages, "/proxies": proxy_statuses.create_page}
     threading.Thread(target=_serve, args=[server], name="server", daemon=True).start()
     if settings.respond is not None:
         public = responder.create_responder(

@@ -31,6 +31,7 @@ from meshkit.services.expose.pod.names import (
     PROGRAM_MAP,
     PROXY,
     SHARED_VARIABLE,
+    UID_VARIABLE,
 )
 from meshkit.services.expose.proxy_names import CONTROL_CONTAINER, GREETING_FILES, POD_LABELS, VERSION
 
@@ -152,9 +153,12 @@ def _create_spec(federation: Federation, dc: Datacenter, settings: ProxySettings
     probe = datacenter_values.probe_values(federation, dc, "")
     selector = {"matchLabels": POD_LABELS}
     init, *containers = _create_containers(probe, settings, images.get_proxy_image(federation, dc))
-    if federation.is_shared(settings.place):
-        agent = containers[-1]
+    agent = containers[-1]
+    if federation.is_shared(settings.place):  # all teams can read these pods' UIDs
         agent["env"] = [*agent["env"], {"name": SHARED_VARIABLE, "value": "true"}]
+    else:
+        uid = {"fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.uid"}}
+        agent["env"] = [*agent["env"], {"name": UID_VARIABLE, "valueFrom": uid}]
     template = specs.create_template(
         containers,
         labels=POD_LABELS,

@@ -23,6 +23,9 @@ MEMORY_VARIABLE = "ENVOY_MEMORY_BYTES"
 SHARED_VARIABLE = "SHARED_PROXIES"
 """The variable that tells an agent to watch the pods of all namespaces."""
 
+UID_VARIABLE = "POD_UID"
+"""The variable with the pod's UID. Other pods need it to read the status, and so never get that of another pod."""
+
 ALL = "*"
 """In the traffic rules: all services of a datacenter."""
 

@@ -1,7 +1,8 @@
-"""Serve the agent's pages. Only port forwards may read the status and start requests."""
+"""Serve the agent's pages. Only port forwards may read the record and start requests."""
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Mapping
 from functools import partial
@@ -22,7 +23,7 @@ from meshkit.services.expose.pod import (
     withdrawal,
 )
 from meshkit.services.expose.pod.agent import Agent
-from meshkit.services.expose.pod.names import AGENT_PORT, READY, UNREACHABLE
+from meshkit.services.expose.pod.names import AGENT_PORT, READY, UID_VARIABLE, UNREACHABLE
 from meshkit.services.expose.pod.state import Snapshot
 from meshkit.services.expose.pod.status import ProxyStatus
 from meshkit.services.expose.pod.status_report import describe_import, read_status
@@ -48,6 +49,8 @@ class PageServer(Server):
             failure_page.PAGE: partial(failure_page.create_page, agent.state),
             withdrawal.PAGE: self._get_reach,
         }
+        if uid := os.environ.get(UID_VARIABLE):
+            public[f"/status/{uid}"] = self._get_status
         local: dict[str, Handler] = {
             "/status": self._get_status,
             "/traffic": self._get_traffic,

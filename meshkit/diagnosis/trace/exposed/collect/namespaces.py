@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from meshkit.base.errors import ForbiddenError, UsageError
+from meshkit.base.errors import ForbiddenError, MeshkitError, UsageError
 from meshkit.base.kubernetes import Manifest, get_latest_start, get_name, get_value, kubectl
 from meshkit.base.model.exposure import Exposure, Place
 from meshkit.base.model.nodes import LostNode, merge_lost
@@ -17,14 +18,23 @@ from meshkit.clusters.concurrent_calls import PER_SERVER, call_all, call_each
 from meshkit.clusters.lazy_values import Once
 from meshkit.clusters.lost_pods import list_lost_nodes
 from meshkit.diagnosis.trace.common import catalog
+from meshkit.diagnosis.trace.common.consul_values import Instance
 from meshkit.diagnosis.trace.common.evidence import DataSource, Pod
 from meshkit.diagnosis.trace.common.pod_reader import parse_pod
 from meshkit.diagnosis.trace.exposed.evidence import Proxies
 from meshkit.mesh.consul.config_entries import INTENTIONS
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.observe import CONSUL_READS
 from meshkit.services.exports.pod.inventory import get_full_name
-from meshkit.services.expose import isolation_outcomes, member_records, members, proxy_config, proxy_status
+from meshkit.services.expose import (
+    collected_statuses,
+    isolation_outcomes,
+    member_records,
+    members,
+    proxy_config,
+    proxy_status,
+)
 from meshkit.services.expose.namespaces import read_absence
 from meshkit.services.expose.pod.names import IMPORT_LABEL, PROXY
 from meshkit.services.expose.pod.status import ProxyStatus
@@ -41,16 +51,18 @@ CONCURRENT_PLACES = 16
 class _ClusterReads:
     """Reads what all namespaces of a cluster share, only once. The argument of each function is the datacenter."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, places: Sequence[Place]) -> None:
+        self.statuses = Once(partial(collected_statuses.read, context, places))
         self.lost_nodes = Once(partial(_find_lost_nodes, context))
         self.intentions = Once(lambda name: context.consul(name).config_entries(INTENTIONS))
+        self.consul_turns = Once(lambda _: threading.Semaphore(CONSUL_READS))
         self.time = Once(lambda name: context.kube[name].clock())
 
 
 def read_places(context: Context, places: Iterable[Place]) -> dict[Place, Proxies]:
     """Return the proxies of each namespace. Errors are part of the result."""
-    read = partial(_read_place, context, _ClusterReads(context))
-    found = call_each(read, sorted(set(places)), limit=CONCURRENT_PLACES)
+    ordered = sorted(set(places))
+    found = call_each(partial(_read_place, context, _ClusterReads(context, ordered)), ordered, limit=CONCURRENT_PLACES)
     return {each.place: each for each in found}
 
 
@@ -60,12 +72,11 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
     primary = next((each.name for each in context.clusters if each.primary), "the primary")  # it may have no context
     empty = Proxies(place, dc.context, config, primary=primary)
     calls: dict[str, Callable[[], Any]] = {"proxies": partial(_read_objects, context, shared, empty)}
+    calls["statuses"] = partial(shared.statuses, dc.name)
     calls["nodes"] = partial(shared.lost_nodes, dc.name)
     if empty.config["exports"] or context.federation.is_shared(place):
         calls["intentions"] = partial(shared.intentions, dc.name)
-        calls["catalog entry"] = lambda: catalog.parse_instances(
-            context.consul(dc.name).health(empty.config["identity"], dc.name)
-        )
+        calls["catalog entry"] = partial(_read_instances, context, shared, empty)
     with_members = [each for each in context.federation.exposures if each.headless]
     if served := [each for each in with_members if place in each.servers]:
         calls["members"] = partial(_read_members, context, served)
@@ -77,7 +88,7 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
         again, errors = call_all({name: calls[name] for name in errors}, READ_S)
         found |= again
     side: Proxies = found.get("proxies", empty)
-    pages, failed = call_all({pod.name: partial(_read_status, context, place, pod.name) for pod in side.pods}, READ_S)
+    pages, failed = _read_statuses(context, side, found.get("statuses", {}))
     started = [pod.name for pod in side.pods if _has_started(side, pod)]
     silent = [pod for pod in started if isinstance(failed.get(pod), proxy_status.SilentEnvoyError)]
     errors |= {f"pod {pod}": error for pod, error in failed.items() if pod in side.ready and pod not in silent}
@@ -93,6 +104,13 @@ def _read_place(context: Context, shared: _ClusterReads, place: Place) -> Proxie
         intentions=found.get("intentions"),
         unavailable={DataSource(f"{name} of namespace {place.namespace}", dc.name): errors[name] for name in errors},
     )
+
+
+def _read_instances(context: Context, shared: _ClusterReads, side: Proxies) -> Sequence[Instance]:
+    name = side.place.datacenter
+    consul = context.consul(name)
+    with shared.consul_turns(name):
+        return catalog.parse_instances(consul.health(side.config["identity"], name))
 
 
 def _has_started(side: Proxies, pod: Pod) -> bool:
@@ -160,6 +178,18 @@ def _list_exportable(kube: Kube, config: Json) -> Sequence[Manifest]:
         if not isinstance(error, ForbiddenError):
             raise error
     return [each for listed in found.values() for each in listed]
+
+
+def _read_statuses(
+    context: Context, side: Proxies, collected: Mapping[str, ProxyStatus]
+) -> tuple[dict[str, ProxyStatus], dict[str, MeshkitError]]:
+    """Return the statuses and the errors by pod. ``collected`` has what the mesh probe has just read, by UID."""
+
+    def read(pod: Pod) -> ProxyStatus:
+        status = collected.get(get_value(pod.manifest, "metadata.uid"))
+        return status if status and not status["unapplied"] else _read_status(context, side.place, pod.name)
+
+    return call_all({pod.name: partial(read, pod) for pod in side.pods}, READ_S)
 
 
 def _read_status(context: Context, place: Place, pod: str) -> ProxyStatus:
