@@ -141,7 +141,8 @@ def test_load_harms_nobody_else(loaded, federated, kind, port, count):
         wait_for_full_buffers(loaded)
         assert loaded.run("timeout 60 redis-cli -h redis get cluster") == loaded.far
         assert loaded.run("curl -sS -m 60 'files:9000/state' 'files/state'").count('"sent"') == 2
-        assert federated.status()["healthy"]
+        status = federated.status()
+        assert status["healthy"], status["problems"]
         for context in loaded.lab.names:
             process, buffers, limit = measure_gateway(loaded, context)
             print(f"gateway of {context}: {process >> 20} MiB in Envoy, {buffers >> 20} MiB in sockets")  # noqa: T201

@@ -44,11 +44,15 @@ def diagnose(evidence: Evidence) -> Diagnosis:
         tag=evidence.request.tag if evidence.request else "",
         tested=_get_tested(evidence),
         recent_changes=describe_restarts(history.list_path_restarts(evidence)),
-        limit=_describe_limit(evidence) if verdict == "healthy" else "",
+        limit=_describe_limit(evidence, verdict),
     )
 
 
-def _describe_limit(evidence: Evidence) -> str:
+def _describe_limit(evidence: Evidence, verdict: Verdict) -> str:
+    if verdict == "unknown" and evidence.source.sidecar is None and evidence.is_refused_by_envoy:
+        return "an Envoy responded, maybe in place of the service, and the source's sidecar could not be read"
+    if verdict != "healthy":
+        return ""
     chain = evidence.source.chain
     can_respond = not chain or chain.protocol != "tcp"
     if evidence.request and evidence.request.status and can_respond and evidence.destination.sidecar is None:

@@ -318,6 +318,13 @@ def test_lost_node_explains_dropped_packets_until_kubernetes_notices(*, is_repor
     assert found.cause.code == code
 
 
+def test_success_from_unreadable_envoys_is_not_called_a_failure():
+    unread = seen.with_source(seen.with_destination(seen.healthy(), sidecar=None), sidecar=None)
+    found = diagnose(seen.with_request(unread, status=200, head="HTTP/1.1 200 server: envoy", is_forwarded=False))
+    assert found.verdict == "unknown"
+    assert found.limit.startswith("an Envoy responded")
+
+
 @pytest.mark.parametrize(("is_forwarded", "verdict"), [(False, "unknown"), (True, "healthy")])
 def test_own_response_of_unreadable_envoy_is_not_healthy(*, is_forwarded: bool, verdict: str) -> None:
     unread = seen.with_destination(seen.with_source(healthy(), sidecar=None), sidecar=None)
