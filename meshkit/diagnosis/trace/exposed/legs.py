@@ -167,7 +167,7 @@ def locate(legs: Legs) -> Fault | None:
         _find_origin(select(legs, Entry.DESTINATION_GATEWAY), Entry.SERVING_PROXY),
         _find_target(legs, Entry.SERVING_PROXY),
         _find_target(legs, Entry.DESTINATION_GATEWAY),
-        _find_origin(select(legs, Entry.SOURCE_GATEWAY), Entry.CALLING_PROXY),
+        _find_calling_origin(legs),
         _find_target(legs, Entry.CALLING_PROXY),
         _find_in_network(legs),
         _find_source_gateway(legs),
@@ -177,6 +177,18 @@ def locate(legs: Legs) -> Fault | None:
     found = [each for each in candidates if each]
     worst = max((each.share for each in found), default=0)
     return next((each for each in found if each.share * CONTRAST >= worst), None)
+
+
+def _find_calling_origin(legs: Legs) -> Fault | None:
+    """Return the calling proxies that stand out, unless the link has half as many faults for their siblings.
+
+    Lost packets cause delays of many lengths, so each proxy counts another part of its connections as slow.
+    """
+    fault = _find_origin(select(legs, Entry.SOURCE_GATEWAY), Entry.CALLING_PROXY)
+    if not fault or any(each.own for each in fault.legs):
+        return fault
+    link = Fault(Entry.LINK, [each for each in select(legs, Entry.LINK) if each.origin not in fault.replicas])
+    return None if is_faulty(link.legs) and 2 * link.share >= fault.share else fault
 
 
 def _find_origin(legs: Legs, entry: Entry) -> Fault | None:

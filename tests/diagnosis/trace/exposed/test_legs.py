@@ -93,6 +93,23 @@ def test_proxy_whose_own_connections_fail_is_named_instead_of_its_targets(entry)
     assert (fault.entry, fault.replicas) == (entry, [name])
 
 
+@pytest.mark.parametrize(
+    ("how", "share", "entry"),
+    [
+        (legs.SLOW, 0.16, Entry.LINK),
+        (SILENT, 0.16, Entry.LINK),
+        (legs.SLOW, 0.9, Entry.CALLING_PROXY),
+        (UNANSWERED, 0.16, Entry.CALLING_PROXY),
+    ],
+)
+def test_lossy_link_explains_only_faults_that_proxy_can_inherit(how, share, entry):
+    proxy = list_replicas(Entry.CALLING_PROXY, 2)[0]
+    of_proxy = spoil(lambda leg: (leg.entry, leg.origin) == (Entry.SOURCE_GATEWAY, proxy), how, share)
+    lossy = [replace(leg, faults={RESENT: leg.sent // 4}) if leg.entry == Entry.LINK else leg for leg in of_proxy]
+
+    assert legs.locate(lossy).entry == entry
+
+
 @pytest.mark.parametrize(("how", "code"), [(RESENT, "packet_loss"), (UNANSWERED, "link_connections_failing")])
 def test_link_loses_packets_only_if_resent_ones_arrive(how, code):
     evidence = replace(WORKING, legs=spoil(lambda leg: leg.entry in PATH[:2], how, share=0.2))
