@@ -170,6 +170,10 @@ def test_invalid_arguments_change_nothing(
     assert {name: cluster.everything() for name, cluster in mesh.clusters.items()} == before
 
 
+def test_error_about_unknown_federation_lists_known_ones(meshkit: Meshkit, mesh: FakeFederation) -> None:
+    assert f"choose one that this machine has: {mesh.federation.name}\n" in meshkit("status", "--federation", "msh").err
+
+
 @pytest.mark.parametrize("command", ["status", "check", "intentions", "destroy"])
 def test_error_without_federation_suggests_federate(meshkit: Meshkit, world: FakeFederation, command: str) -> None:
     result = meshkit(command)

@@ -385,3 +385,21 @@ def test_isolation_needs_control_and_is_stored(run, world, control, imported, op
     agents.answers = partial(answer_probes, agents, "ok", "timeout")
     run("expose verify shop/backend")
     assert check()["verdict"] == "pass"
+
+
+def test_deleted_network_policy_is_named_until_federate_restores_it(run, world):
+    def check():
+        return next(each for each in json.loads(run("check -o json").out) if each["code"] == "exposure_not_isolated")
+
+    agents = world.clusters["aks"].agents
+    agents.answers = partial(answer_probes, agents, "ok", "timeout")
+    run(EXPOSE)
+    world.clusters["aks"].remove(Ref("NetworkPolicy", PROXY, "web"))
+    agents.answers = partial(answer_probes, agents, "ok", "ok")
+    missing = "too, because NetworkPolicy meshkit-proxy is missing"
+    assert missing in json.dumps(check())
+    assert f"{missing}. Restore it: meshkit federate" in run("expose verify shop/backend").err
+    agents.answers = partial(answer_probes, agents, "ok", "timeout")
+    run("federate")
+    run("expose verify shop/backend")
+    assert check()["verdict"] == "pass"

@@ -14,7 +14,7 @@ from meshkit.clusters.concurrent_calls import collect_together
 from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.dns import forwarding_state
-from meshkit.mesh.federation.install import releases
+from meshkit.mesh.federation.install import deleted_objects, releases
 from meshkit.mesh.federation.steps import gateways, trust
 
 
@@ -55,6 +55,7 @@ def _find_changes(
     if context.state.identity() and context.state.ca_certificate():
         calls.append(partial(_find_trust_changes, context, datacenter))
         calls.append(partial(_find_release_changes, context, datacenter, get_addresses))
+        calls.append(partial(deleted_objects.find_hidden_damage, context, datacenter))
     elif datacenter.primary:  # raise the reason if that is a missing permission
         shared_state.read(context.kube[datacenter.name], datacenter.namespace)
     return collect_together(*calls)

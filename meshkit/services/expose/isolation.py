@@ -30,13 +30,16 @@ from meshkit.services.expose.isolation_outcomes import (
     ALLOWED,
     ANNOTATION,
     ISOLATED,
+    NO_POLICY,
     NOT_TESTED,
     OPEN,
+    RESTORE_POLICY,
     UNKNOWN,
     describe_opening,
     get_outcome,
     is_public,
     read,
+    read_policy,
 )
 from meshkit.services.expose.pod.names import MESH_PORT, PROXY
 
@@ -84,15 +87,20 @@ def _examine_datacenter(context: Context, exposed: Sequence[Exposure], dc: Datac
         _store(context, place, {each.name: outcome for (at, each), outcome in outcomes.items() if at == place})
     for (place, each), outcome in outcomes.items():
         if outcome == OPEN:
-            text = (
-                f"{describe_opening(each, f'namespace {place.namespace}')} too, because the cluster doesn't "
-                "enforce NetworkPolicies, or another policy allows it. List the policies: "
-                f"{kubectl(dc.context, place.namespace)} get networkpolicies"
-            )
-            context.observe(Note(text, dc.name))
+            opening = describe_opening(each, f"namespace {place.namespace}")
+            context.observe(Note(f"{opening} too, because {_explain_opening(context, dc, place)}", dc.name))
     if UNKNOWN in outcomes.values():
         reason = reason or "the mesh probe can't connect to the proxies' open port"
         context.observe(Note(f"can't test whether the cluster enforces NetworkPolicies: {reason}", dc.name))
+
+
+def _explain_opening(context: Context, dc: Datacenter, place: Place) -> str:
+    if read_policy(context, place) is None:
+        return f"{NO_POLICY}. Restore it: {RESTORE_POLICY}"
+    return (
+        "the cluster doesn't enforce NetworkPolicies, or another policy allows it. List the policies: "
+        f"{kubectl(dc.context, place.namespace)} get networkpolicies"
+    )
 
 
 def _test(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 
-from meshkit.base.kubernetes import get_value
+from meshkit.base.kubernetes import Manifest, get_value
 from meshkit.base.model.exposure import EVERYONE, Exposure, Place
 from meshkit.clusters.backends.base.kube import Ref
 from meshkit.mesh.federation.context import Context
@@ -20,10 +20,22 @@ ALLOWED = "allowed"
 
 NOT_TESTED = "not tested"
 
+NO_POLICY = f"NetworkPolicy {PROXY} is missing"
+RESTORE_POLICY = "meshkit federate"
+
 
 def read(context: Context, place: Place) -> dict[str, str]:
-    """Return the stored outcomes of a namespace by exposure. A damaged annotation counts as no test."""
-    policy = context.kube[place.datacenter].get(Ref("NetworkPolicy", PROXY, place.namespace))
+    """Return the stored outcomes of a namespace by exposure."""
+    return parse(read_policy(context, place))
+
+
+def read_policy(context: Context, place: Place) -> Manifest | None:
+    """Return the NetworkPolicy of a namespace's proxies, or None."""
+    return context.kube[place.datacenter].get(Ref("NetworkPolicy", PROXY, place.namespace))
+
+
+def parse(policy: Manifest | None) -> dict[str, str]:
+    """Return the outcomes in a NetworkPolicy by exposure. A damaged annotation counts as no test."""
     text = (get_value(policy, "metadata.annotations") or {}).get(ANNOTATION, "{}")
     try:
         return {name: each for name, each in json.loads(text).items() if each in (ISOLATED, OPEN, UNKNOWN, ALLOWED)}

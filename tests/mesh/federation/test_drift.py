@@ -11,7 +11,16 @@ import pytest
 from fakes.federation import FakeFederation
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.base.kube import Ref
+from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.drift import list_differences
+
+PROBE = Ref("Deployment", "mesh-probe", "consul")
+OWN_WORKLOADS = [
+    PROBE,
+    Ref("Deployment", "mesh-keeper", "consul"),
+    Ref("Deployment", "consul-mesh-gateway", "consul"),
+    Ref("StatefulSet", "consul-server", "consul"),
+]
 
 
 def list_for(mesh: FakeFederation, name: str) -> tuple[str, ...]:
@@ -87,3 +96,25 @@ def test_secrets_are_read_with_one_call(mesh: FakeFederation, monkeypatch: pytes
     assert list_for(mesh, "eks") == ()
     assert read
     assert "Secret" not in {ref.kind for ref in read}
+
+
+@pytest.mark.parametrize("ref", OWN_WORKLOADS, ids=str)
+def test_federate_starts_stopped_workload(mesh: FakeFederation, ref: Ref) -> None:
+    mesh.clusters["eks"].patch(ref, {"spec": {"replicas": 0}})
+    runner.run(mesh.context())
+    assert mesh.clusters["eks"].find(ref)["spec"]["replicas"] > 0
+
+
+def test_stopped_or_deleted_mesh_probe_is_listed(mesh: FakeFederation) -> None:
+    mesh.clusters["eks"].patch(PROBE, {"spec": {"replicas": 0}})
+    assert list_for(mesh, "eks") == ("Deployment mesh-probe: missing or scaled to 0",)
+    mesh.clusters["eks"].remove(PROBE)
+    assert list_for(mesh, "eks") == ("Deployment mesh-probe: missing or scaled to 0",)
+
+
+@pytest.mark.parametrize("ref", OWN_WORKLOADS, ids=str)
+def test_missing_config_map_is_listed_unless_it_is_optional(mesh: FakeFederation, ref: Ref) -> None:
+    sources = [{"name": "gone"}, {"name": "spare", "optional": True}, {"name": "meshkit-federation"}]
+    volumes = [{"name": each["name"], "configMap": each} for each in sources]
+    mesh.clusters["eks"].patch(ref, {"spec": {"template": {"spec": {"volumes": volumes}}}})
+    assert list_for(mesh, "eks") == ("ConfigMap gone: missing, so new pods can't start",)

@@ -103,7 +103,10 @@ def _find_open_import(evidence: ExposedEvidence) -> Iterator[Issue]:
         return
     opening = isolation_outcomes.describe_opening(path.exposure, str(path.caller))
     command = "meshkit federate" if path.exposure.is_shared else f"meshkit expose verify {path.exposure.full_name}"
-    if outcome == isolation_outcomes.OPEN:
+    if evidence.source.lacks_policy:
+        text = f"{opening} too, because {isolation_outcomes.NO_POLICY}"
+        fix = f"restore the policy: {isolation_outcomes.RESTORE_POLICY}"
+    elif outcome == isolation_outcomes.OPEN:
         text = f"{opening} too"
         policies = f"{kubectl(evidence.source.context, path.caller.namespace)} get networkpolicies"
         fix = (

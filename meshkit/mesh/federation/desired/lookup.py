@@ -68,14 +68,20 @@ class FederationChoice:
         if found is None:
             raise UsageError(
                 f"found no federation {self.name}".rstrip() + " on this machine or in the clusters of your kubeconfig",
-                hint="add the federation's clusters to your kubeconfig, or create a federation: "
-                "meshkit federate aks eks --chart light",
+                hint=_get_hint_without_federation(),
                 code="state_unavailable",
             )
         if self.namespace and self.namespace not in {dc.namespace for dc in found.federation.datacenters}:
             text = f"using federation {found.federation.name}, whose Consul is not in namespace {self.namespace}"
             caller.observe(Note(f"{text}; a namespace selects a federation only together with --context"))
         return found, errors
+
+
+def _get_hint_without_federation() -> str:
+    hint = "add the federation's clusters to your kubeconfig, or"
+    if names := state_directory.known():
+        return f"{hint} choose one that this machine has: {', '.join(names)}"
+    return f"{hint} create a federation: meshkit federate aks eks --chart light"
 
 
 def _get_federation(state: State, found: FederationIdentity, *, partial: bool) -> Federation:

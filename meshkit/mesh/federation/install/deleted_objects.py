@@ -1,18 +1,19 @@
-"""Re-create objects that were deleted from the releases of meshkit's own charts. Helm reports these as deployed."""
+"""Restore deleted objects and stopped workloads of meshkit's own charts. Helm reports their releases as deployed."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 
+from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
 from meshkit.base.model.federation import Datacenter
 from meshkit.clusters.backends.base.kube import Manifest, Ref
 from meshkit.clusters.backends.kube_paths import KINDS
-from meshkit.clusters.concurrent_calls import PER_SERVER, call_each
+from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_together
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
-from meshkit.mesh.consul.names import KEEPER
+from meshkit.mesh.consul.names import GATEWAY, KEEPER, PROBE, SERVERS
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases
 
@@ -24,6 +25,33 @@ def find_changes(context: Context, datacenter: Datacenter, addresses: Mapping[st
         for release, missing in _examine_releases(context, datacenter, addresses)
         for ref in missing
     ]
+
+
+def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Change]:
+    """Yield a stopped mesh probe, and the deleted ConfigMaps that new pods need. Requests keep working after both.
+
+    Unlike ``find_changes``, this doesn't run helm.
+    """
+    if context.federation.gitops:
+        return
+    kube = context.kube[datacenter.name]
+    namespace = datacenter.namespace
+    refs = [Ref("Deployment", PROBE, namespace), Ref("Deployment", KEEPER, namespace)]
+    if not context.federation.official:
+        refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
+    workloads, config_maps = call_together(
+        partial(call_each, kube.get, refs), partial(kube.list_metadata, "ConfigMap", namespace)
+    )
+    if workloads[0] is None or _is_stopped(workloads[0]):
+        yield Change("create", f"Deployment {PROBE}", datacenter.name, "missing or scaled to 0")
+    needed = {name for each in workloads for name in _list_mounted_config_maps(each)}
+    for name in sorted(needed - {each["name"] for each in config_maps}):
+        yield Change("create", f"ConfigMap {name}", datacenter.name, "missing, so new pods can't start")
+
+
+def _list_mounted_config_maps(workload: Manifest | None) -> list[str]:
+    sources = [each.get("configMap") for each in get_value(workload, "spec.template.spec.volumes") or ()]
+    return [each["name"] for each in sources if each and not each.get("optional")]
 
 
 def recreate(context: Context, datacenter: Datacenter, addresses: Mapping[str, str]) -> None:
@@ -52,14 +80,14 @@ def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec
     refs = [
         Ref(_get_kind(each), each["metadata"]["name"], datacenter.namespace)
         for each in rendered
-        if not releases.is_hook(each)
+        if not releases.is_hook(each) and not _is_stopped(each)
     ]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
-    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped_keeper(ref, item)]
+    return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped(item)]
 
 
-def _is_stopped_keeper(ref: Ref, item: Manifest) -> bool:
-    return (ref.kind, ref.name) == ("Deployment", KEEPER) and item["spec"]["replicas"] == 0
+def _is_stopped(item: Manifest) -> bool:
+    return bool(get_value(item, "spec.replicas") == 0)
 
 
 def _get_kind(manifest: Manifest) -> str:

@@ -145,6 +145,7 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
     pods = [parse_pod(each) for each in listed if not each["metadata"].get("deletionTimestamp")]
     deployment = kube.get(Ref("Deployment", PROXY, namespace))
     config = proxy_config.read_config(context, side.place)
+    policy = isolation_outcomes.read_policy(context, side.place)
     # Since version 1.33, Kubernetes deletes the other objects of a namespace only after its pods have ended.
     may_be_deleted = not (deployment and pods) and not context.federation.is_shared(side.place)
     return replace(
@@ -154,7 +155,8 @@ def _read_objects(context: Context, shared: _ClusterReads, side: Proxies) -> Pro
         is_namespace_deleted=may_be_deleted and bool(read_absence(context, side.place)),
         config=config,
         services=_read_services(context, side.place, config),
-        isolation=isolation_outcomes.read(context, side.place),
+        isolation=isolation_outcomes.parse(policy),
+        lacks_policy=policy is None,
         pods=pods,
     )
 
