@@ -184,7 +184,8 @@ def _reset(connection: socket.socket) -> None:
 )
 def test_faults_have_reasons_without_tls_phase(serve: Callable[[socket.socket], None], reason: str) -> None:
     with responders.tcp(serve) as port:
-        sample = observe(TlsTarget("127.0.0.1", port), timeout_s=patience_s(reason))
+        # Loading the system's CAs could take all of a short timeout.
+        sample = observe(TlsTarget("127.0.0.1", port, verify="none"), timeout_s=patience_s(reason))
     assert (sample.reason, set(sample.phases)) == (reason, {"connect"})
     assert sample.rtt_s is not None
     assert sample.rtt_s > 0
