@@ -49,6 +49,8 @@ ARGUMENTS = {
     "probe run": "aks eks",
     "probe bandwidth": "aks eks --yes",
     "probe watch": "aks eks",
+    "probe import": "input",
+    "promote": "eks --yes",
     "consul": "members",
     "upgrade": "--dry-run",
     "rotate": "gossip-key",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import partial
+from pathlib import Path
 
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
@@ -14,6 +15,7 @@ from meshkit.clusters.concurrent_calls import PER_SERVER, call_each, call_togeth
 from meshkit.deploy import helm_releases
 from meshkit.deploy.helm_releases import ReleaseSpec
 from meshkit.mesh.consul.names import GATEWAY, KEEPER, PROBE, SERVERS
+from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases
 
@@ -37,7 +39,8 @@ def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Cha
     kube = context.kube[datacenter.name]
     namespace = datacenter.namespace
     refs = [Ref("Deployment", PROBE, namespace), Ref("Deployment", KEEPER, namespace)]
-    if not context.federation.official:
+    federation = context.federation.with_chart_of(datacenter)
+    if _is_own(get_chart(federation).source.get_path(federation)):
         refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
     workloads, config_maps = call_together(
         partial(call_each, kube.get, refs), partial(kube.list_metadata, "ConfigMap", namespace)
@@ -73,8 +76,7 @@ def _examine_releases(
 
 
 def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
-    is_own = release.chart.parent == helm_releases.get_charts_directory()
-    if not is_own or helm_releases.find_change(context, datacenter, release):
+    if not _is_own(release.chart) or helm_releases.find_change(context, datacenter, release):
         return []
     rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
     refs = [
@@ -84,6 +86,10 @@ def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec
     ]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
     return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped(item)]
+
+
+def _is_own(chart: Path) -> bool:
+    return chart.parent == helm_releases.get_charts_directory()
 
 
 def _is_stopped(item: Manifest) -> bool:
