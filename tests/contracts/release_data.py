@@ -123,10 +123,10 @@ class ReleaseData(RuleBasedStateMachine):
         if self.driver.helm_upgrade(self.create_values(contents, outcome)):
             self.working = self.last
 
-    @precondition(lambda self: self.working)
     @rule()
     def roll_back_with_helm(self):
-        if self.driver.helm_rollback(self.working):
+        # Hypothesis needs repeatable preconditions, and after a kill, the working revision depends on threads.
+        if self.working and self.driver.helm_rollback(self.working):
             self.working = self.last
 
     @rule(name=st.sampled_from(["data", "logs"]), key=st.sampled_from(["a", "own"]), protects=st.booleans())

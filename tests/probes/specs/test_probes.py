@@ -401,14 +401,16 @@ def check_sense(wanted: tuple[ProbeSpec, ...]) -> None:
 
 
 WRONG_PLACES = [place for place in places(TREE) if place and place[3:4] != ("headers",)]
+VALID = {"service": [None, True, 10**30], "statuses": [[]]}
+"""The exceptions by key. A service's name is the text that the user has typed, and no statuses mean the default."""
 
 
-@given(place=st.sampled_from(WRONG_PLACES), value=st.sampled_from(NEVER))
-def test_invalid_value_at_any_key_is_rejected(tmp_path: Path, place: tuple[Any, ...], value: Any) -> None:
-    tree = deepcopy(TREE)
-    at(tree, place[:-1])[place[-1]] = value
-    file = tmp_path / "probes.yaml"
-    check_refusal(refused(file, json.dumps(tree).replace("NaN", ".nan").replace("Infinity", ".inf")))
+@pytest.mark.parametrize("place", WRONG_PLACES, ids=lambda place: ".".join(map(str, place)))
+def test_invalid_value_at_any_key_is_rejected(file: Path, place: tuple[Any, ...]) -> None:
+    for value in (each for each in NEVER if each not in VALID.get(place[-1], ())):
+        tree = deepcopy(TREE)
+        at(tree, place[:-1])[place[-1]] = value
+        check_refusal(refused(file, json.dumps(tree).replace("NaN", ".nan").replace("Infinity", ".inf")))
 
 
 REQUIRED = [
