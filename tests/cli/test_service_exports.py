@@ -136,7 +136,7 @@ def test_annotation_with_address_gets_its_range(on):
 
 
 def test_list_shows_who_may_call_too(on, run, monkeypatch):
-    monkeypatch.setattr(isolation_outcomes, "read", lambda *_: {"controller": isolation_outcomes.ISOLATED})
+    monkeypatch.setattr(isolation_outcomes, "parse", lambda *_: {"controller": isolation_outcomes.ISOLATED})
     assert run("expose list").out.rstrip().endswith("isolated")
     on.export("eks", annotations={"meshkit.dev/allow-namespaces": "bank"})
     assert "isolated; open to bank" in run("expose list").out
