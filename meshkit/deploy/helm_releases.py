@@ -37,8 +37,7 @@ class ReleaseSpec:
     def mark(self) -> str:
         """Return the release's description, which contains a digest of the chart and the values."""
         text = json.dumps(self.values, sort_keys=True).encode()
-        is_packaged = self.chart.parent == get_charts_directory()
-        digest = _compute_packaged_digest(self.chart) if is_packaged else compute_digest(self.chart)
+        digest = _compute_packaged_digest(self.chart) if is_packaged(self.chart) else compute_digest(self.chart)
         return f"{MARK}{hashlib.sha256(digest + text).hexdigest()[:16]}"
 
 
@@ -47,6 +46,11 @@ def get_charts_directory() -> Path:
     package = Path(__file__).parents[1]
     installed = package / "_charts"
     return installed if installed.exists() else package.parent / "charts"
+
+
+def is_packaged(chart: Path) -> bool:
+    """Return whether a chart is one of meshkit's own."""
+    return chart.parent == get_charts_directory()
 
 
 @cache
@@ -97,7 +101,7 @@ def install(session: AnySession, task: str, cluster: Cluster, wanted: ReleaseSpe
 
 def require_own(session: AnySession, cluster: Cluster, wanted: ReleaseSpec) -> None:
     """Raise MeshkitError if one of meshkit's charts would replace a release of another chart, with all its objects."""
-    if wanted.chart.parent != get_charts_directory():
+    if not is_packaged(wanted.chart):
         return
     if other := _find_other_chart(session, cluster, wanted.name, wanted.chart.name):
         show = f"helm --kube-context {shlex.quote(cluster.context)} -n {cluster.namespace} status {wanted.name}"

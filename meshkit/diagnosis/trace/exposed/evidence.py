@@ -78,6 +78,7 @@ class Proxies:
     isolation: Mapping[str, str] | None = None
     """The stored outcomes of the isolation test, by exposure."""
     lacks_policy: bool = False
+    """Whether the proxies' NetworkPolicy is missing."""
     members: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The current members of each served headless Service, by exposure, with the reasons why they aren't ready."""
     records: Mapping[str, Mapping[str, str]] = field(default_factory=dict)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import partial
-from pathlib import Path
 
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.changes import Change
@@ -40,7 +39,7 @@ def find_hidden_damage(context: Context, datacenter: Datacenter) -> Iterator[Cha
     namespace = datacenter.namespace
     refs = [Ref("Deployment", PROBE, namespace), Ref("Deployment", KEEPER, namespace)]
     federation = context.federation.with_chart_of(datacenter)
-    if _is_own(get_chart(federation).source.get_path(federation)):
+    if helm_releases.is_packaged(get_chart(federation).source.get_path(federation)):
         refs += [Ref("Deployment", GATEWAY, namespace), Ref("StatefulSet", SERVERS, namespace)]
     workloads, config_maps = call_together(
         partial(call_each, kube.get, refs), partial(kube.list_metadata, "ConfigMap", namespace)
@@ -76,7 +75,7 @@ def _examine_releases(
 
 
 def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec) -> list[Ref]:
-    if not _is_own(release.chart) or helm_releases.find_change(context, datacenter, release):
+    if not helm_releases.is_packaged(release.chart) or helm_releases.find_change(context, datacenter, release):
         return []
     rendered = context.helm(datacenter.name).template(release.name, datacenter.namespace, release.chart, release.values)
     refs = [
@@ -86,10 +85,6 @@ def _find_missing(context: Context, datacenter: Datacenter, release: ReleaseSpec
     ]
     found = call_each(context.kube[datacenter.name].get, refs, limit=PER_SERVER)
     return [ref for ref, item in zip(refs, found, strict=True) if item is None or _is_stopped(item)]
-
-
-def _is_own(chart: Path) -> bool:
-    return chart.parent == helm_releases.get_charts_directory()
 
 
 def _is_stopped(item: Manifest) -> bool:
