@@ -51,6 +51,11 @@ TEMPORARY = (
     "Remote DC has no server currently reachable",
     "No known Consul servers",
     "rpc error",
+    # agent/consul/snapshot_endpoint.go. A follower relays snapshots on its own connection, without "rpc error".
+    "dial tcp ",
+    "read tcp ",
+    "write tcp ",
+    "failed to decode response",
     # The mesh CA after a start or an election.
     NO_MESH_CA,
     "CA is uninitialized",
