@@ -1,4 +1,4 @@
-"""Make the servers of a new secondary do now what Consul's timers would make them do later.
+"""Make new and restarted servers do now what Consul's timers would make them do later.
 
 Errors are ignored, because the timers still run, and the caller's wait reports what is missing.
 """
@@ -19,22 +19,26 @@ from meshkit.mesh.federation.server_versions import find_oldest_version
 
 
 def share_members(context: Context, datacenter: Datacenter) -> None:
-    """Send the primary's list of WAN members to each server of a secondary that lacks another secondary's server.
+    """Send a list of WAN members to each server of a datacenter that lacks a secondary's server.
 
     Gossip announces a new member for about a second, which a datacenter without a running mesh gateway misses.
+    After a restart, the primary's only server knows no other member, so it gets the list of a secondary.
     """
-    primary = context.federation.primary
+    primary, secondaries = context.federation.primary, context.federation.secondaries
     held = context.state.secrets()
-    others = {dc.name for dc in context.federation.secondaries} - {datacenter.name}
-    if datacenter.primary or not others or held is None:
+    others = {dc.name for dc in secondaries} - {datacenter.name}
+    if not others or held is None:
         return
+    source = secondaries[0] if datacenter.primary else primary
     with suppress(MeshkitError):
-        members = context.consul(primary.name).wan_members()
-        wanted = {member.name for member in members if member.datacenter in others and member.status == "alive"}
+        alive = [member for member in context.consul(source.name).wan_members() if member.status == "alive"]
+        if not any(member.datacenter == primary.name for member in alive):
+            return  # a failure to join must stay visible
+        wanted = {member.name for member in alive if member.datacenter in others}
         outdated = [pod for pod in _list_servers(context, datacenter) if _is_outdated(context, datacenter, pod, wanted)]
-        if outdated and (sources := _list_servers(context, primary)):
+        if outdated and (sources := _list_servers(context, source)):
             request = gossip.create_empty_list(held.gossip.reveal())
-            complete = gossip.exchange(context.kube[primary.name], sources[0], primary.namespace, request)
+            complete = gossip.exchange(context.kube[source.name], sources[0], source.namespace, request)
             for pod in outdated:
                 gossip.exchange(context.kube[datacenter.name], pod, datacenter.namespace, complete)
 

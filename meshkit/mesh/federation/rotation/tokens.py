@@ -19,8 +19,9 @@ from meshkit.mesh.consul import acl
 from meshkit.mesh.federation import node_loss
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.charts.choice import get_chart
+from meshkit.mesh.federation.components import SERVERS
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.install import workloads
+from meshkit.mesh.federation.install import timers, workloads
 from meshkit.mesh.federation.rotation.replacement import CHECK, Replacement
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state import unfinished
@@ -67,6 +68,8 @@ def _restart(context: Context) -> None:
     def restart(dc: Datacenter) -> None:
         for workload in chart.pods.restarted_for_tokens:
             workloads.restart(context, TASK, dc, workload, reason)
+            if workload is SERVERS and dc.primary:
+                timers.share_members(context, dc)
 
     # Stop before the first restart, because the other datacenters would be left in the middle of theirs.
     _, errors = context.try_each(lambda dc: node_loss.require_servers(context, dc, "restart the Consul servers"))

@@ -1,4 +1,4 @@
-"""Test that new datacenters don't wait for Consul's timers."""
+"""Test that new and restarted servers don't wait for Consul's timers."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from meshkit.clusters.backends.base.consul import Member
 from meshkit.clusters.backends.base.kube import Ref, Reply
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.install import timers
+from meshkit.mesh.federation.rotation import tokens
 from meshkit.mesh.federation.steps import datacenters, gateways, proxies, settings, trust, verify
 
 MEMBERS = b"\x0a\0\0\0\x03abc"
@@ -27,12 +28,12 @@ def three() -> FakeFederation:
     return made
 
 
-def hide_from_eks(world: FakeFederation, monkeypatch: pytest.MonkeyPatch, *hidden: str) -> list[bytes]:
-    """Hide datacenters from eks until it receives the primary's list. Return the messages that it receives."""
-    read, received = FakeConsul.wan_members, world.clusters["eks"].loopback.sent
+def hide_from(name: str, world: FakeFederation, monkeypatch: pytest.MonkeyPatch, *hidden: str) -> list[bytes]:
+    """Hide datacenters from one until it receives a list. Return the messages that it receives."""
+    read, received = FakeConsul.wan_members, world.clusters[name].loopback.sent
 
     def read_some(consul: FakeConsul) -> Sequence[Member]:
-        is_complete = consul._datacenter != "eks" or MEMBERS in received
+        is_complete = consul._datacenter != name or MEMBERS in received
         return [member for member in read(consul) if is_complete or member.datacenter not in hidden]
 
     monkeypatch.setattr(FakeConsul, "wan_members", read_some)
@@ -43,21 +44,36 @@ def hide_from_eks(world: FakeFederation, monkeypatch: pytest.MonkeyPatch, *hidde
 def test_only_server_that_lacks_member_gets_list(
     three: FakeFederation, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    received = hide_from_eks(three, monkeypatch, "gke")
+    received = hide_from("eks", three, monkeypatch, "gke")
     next(each for each in runner.STEPS if each.name == step).act(three.context())
     assert received == [MEMBERS]
     assert three.clusters["gke"].loopback.sent == []
 
 
 def test_server_that_has_not_joined_gets_no_list(three: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
-    received = hide_from_eks(three, monkeypatch, "aks", "gke")
+    received = hide_from("eks", three, monkeypatch, "aks", "gke")
     timers.share_members(three.context(), three.federation.secondaries[0])
+    assert received == []
+
+
+def test_restarted_primary_gets_list_of_secondary(three: FakeFederation, monkeypatch: pytest.MonkeyPatch) -> None:
+    received = hide_from("aks", three, monkeypatch, "eks", "gke")
+    next(each for each in tokens.STEPS if each.name == "restart").act(three.context())
+    assert received == [MEMBERS]
+
+
+def test_primary_gets_no_list_of_secondary_that_has_not_joined(
+    three: FakeFederation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hide_from("eks", three, monkeypatch, "aks", "gke")
+    received = hide_from("aks", three, monkeypatch, "eks")
+    timers.share_members(three.context(), three.federation.primary)
     assert received == []
 
 
 @pytest.mark.parametrize("data", [b"", MEMBERS[:-1], b"HTTP/1.1 400"])
 def test_invalid_list_is_ignored(three: FakeFederation, monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
-    received = hide_from_eks(three, monkeypatch, "gke")
+    received = hide_from("eks", three, monkeypatch, "gke")
     three.clusters["aks"].loopback.replies["consul-server-0"] = Reply(data, ended=True, took_s=0)
     timers.share_members(three.context(), three.federation.secondaries[0])
     assert received == []
