@@ -7,8 +7,12 @@ from federation.mesh import wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.usefixtures("unfederated")]
 
 CRITICAL = 'ALERTS{severity="critical", alertstate="firing"'
-FIRED = f'max_over_time({CRITICAL}, rules="default"}}[1h]) or max_over_time({CRITICAL}, alertname=~"MeshExp.*"}}[1h])'
-"""The alerts that have fired with the default waiting time, and those about exposures with a few seconds."""
+WITH_DEFAULT_WAIT = f'max_over_time({CRITICAL}, rules="default"}}[1h])'
+ABOUT_EXPOSURES = f'max_over_time({CRITICAL}, alertname=~"MeshExp.*"}}[1h])'
+"""These also count if the rule waits for only a few seconds."""
+SERVERS_WERE_DOWN = f'max_over_time({CRITICAL}, alertname="MeshProbeBudgetFastBurn", probe="rpc"}}[1h])'
+"""Each datacenter has one server. If its restart for new tokens is slow, the servers' calls really use their budget."""
+FIRED = f"({WITH_DEFAULT_WAIT} unless {SERVERS_WERE_DOWN}) or {ABOUT_EXPOSURES}"
 
 
 @pytest.fixture(scope="module", autouse=True)
