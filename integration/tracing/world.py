@@ -199,6 +199,12 @@ class World:
         found = [entry["Service"]["TaggedAddresses"]["wan"] for entry in self.consul(datacenter).gateways()[other]]
         return {(place["Address"], place["Port"]) for place in found}
 
+    def has_half_open(self, datacenter: str) -> bool:
+        """Return whether a datacenter's gateway waits for the end of a TCP handshake."""
+        address = self.gateways(datacenter)[0]["status"]["podIP"]
+        command = ["nsenter", f"--net={_network(address)}", "ss", "-Htn", "state", "syn-recv"]
+        return bool(subprocess.run(command, check=True, capture_output=True).stdout)
+
     def iptables(self, address: str, *rule: str) -> None:
         """Run iptables in the network namespace of the pod with this address."""
         enter = ["nsenter", f"--net={_network(address)}", "iptables", "-w"]

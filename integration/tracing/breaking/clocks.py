@@ -8,13 +8,23 @@ from tracing.breaking.breakage import breakage
 from tracing.clock import shifted
 from tracing.world import World, envoy_of
 
+from meshkit.base.model.clocks import is_skewed
+
 MINUTE_S, DAY_S = 60, 86400
 
 
 @breakage("clock_skew", "control plane", "degraded")
 def clock_of_a_cluster(world: World) -> Iterator[None]:
+    kube = world.context.kube[world.destination.datacenter]
+
+    def is_wrong() -> bool:
+        return is_skewed((kube.clock() - world.context.clock.now()).total_seconds())
+
+    # All tests share a client, which reuses the time of a recent response.
     with shifted(world.process("kube-apiserver", world.destination.datacenter), 5 * MINUTE_S):
+        world.wait_for(is_wrong, "the shifted clock")
         yield
+    world.wait_for(lambda: not is_wrong(), "the correct clock")
 
 
 @breakage("clock_skew", "destination gateway", "degraded", words=("runs on node",))

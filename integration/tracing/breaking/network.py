@@ -13,6 +13,7 @@ from tracing.world import World
 from meshkit.lab import wan
 from meshkit.lab.command import run
 from meshkit.lab.network import NAMESPACES
+from meshkit.lab.topology import Cluster
 
 
 @breakage("link_cut", "network")
@@ -22,18 +23,22 @@ def link_cut(world: World) -> Iterator[None]:
     wan.heal(*world.nodes)
 
 
+def _cut_one_way(world: World, sender: Cluster, receiver: Cluster) -> Iterator[None]:
+    wan.cut(sender, receiver, one_way=True)
+    yield
+    wan.heal(sender, receiver)
+    # Otherwise, the next trace could take these connection attempts for its own.
+    world.wait_for(lambda: not world.has_half_open(sender.name), "the end of the half-open connections")
+
+
 @breakage("link_cut_one_way", "network")
 def link_cut_there(world: World) -> Iterator[None]:
-    wan.cut(*world.nodes, one_way=True)
-    yield
-    wan.heal(*world.nodes)
+    yield from _cut_one_way(world, *world.nodes)
 
 
 @breakage("link_cut_one_way", "network")
 def link_cut_back(world: World) -> Iterator[None]:
-    wan.cut(*reversed(world.nodes), one_way=True)
-    yield
-    wan.heal(*world.nodes)
+    yield from _cut_one_way(world, *reversed(world.nodes))
 
 
 @breakage("packet_loss", "network", "any")
