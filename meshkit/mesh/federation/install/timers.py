@@ -24,7 +24,8 @@ def share_members(context: Context, datacenter: Datacenter) -> None:
     Gossip announces a new member for about a second, which a datacenter without a running mesh gateway misses.
     After a restart, the primary's only server knows no other member, so it gets the list of a secondary.
     """
-    primary, secondaries = context.federation.primary, context.federation.secondaries
+    primary = context.federation.primary
+    secondaries = context.federation.secondaries
     held = context.state.secrets()
     others = {dc.name for dc in secondaries} - {datacenter.name}
     if not others or held is None:
