@@ -37,9 +37,9 @@ def share_members(context: Context, datacenter: Datacenter) -> None:
             return  # a failure to join must stay visible
         wanted = {member.name for member in alive if member.datacenter in others}
         outdated = [pod for pod in _list_servers(context, datacenter) if _is_outdated(context, datacenter, pod, wanted)]
-        if outdated and (sources := _list_servers(context, source)):
+        if outdated and (source_pods := _list_servers(context, source)):
             request = gossip.create_empty_list(held.gossip.reveal())
-            complete = gossip.exchange(context.kube[source.name], sources[0], source.namespace, request)
+            complete = gossip.exchange(context.kube[source.name], source_pods[0], source.namespace, request)
             for pod in outdated:
                 gossip.exchange(context.kube[datacenter.name], pod, datacenter.namespace, complete)
 
