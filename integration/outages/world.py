@@ -8,7 +8,7 @@ from pathlib import Path
 from expose.apps import RESTRICTED, Store
 from federation.mesh import NAMESPACE, wait_for
 from lab_clusters import pod
-from tracing.world import program_at
+from tracing.processes import program_at
 
 from meshkit import Fleet
 from meshkit.base.errors import DeadlineError

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 import json
-import shlex
-import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
-from os import kill
-from pathlib import Path
 from typing import Any
 
 from lab_clusters import Lab
 from tracing import workload
+from tracing.processes import envoy_of, find_network, frozen, list_processes, program_at, read_command
 from tracing.workload import NAMESPACE, SIDECAR_PORT, Workload
 
 from meshkit.base.errors import MeshkitError
@@ -30,7 +27,8 @@ from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
 from meshkit.report import trace as report
 
-SETTLED_S, ANSWERED_S, ACCEPTED_S = 60.0, 2.0, 1.0
+SETTLED_S = 60.0
+ANSWERED_S = 2.0
 WHOLE_S = 180.0
 """Maximum time until a federation is healthy again, in seconds.
 
@@ -39,7 +37,6 @@ Serf marks a stopped server as failed, and contacts it again half a minute later
 
 REQUEST, OK = b"GET / HTTP/1.1\r\nHost: backend\r\nConnection: close\r\n\r\n", 200
 IMPOSTOR = "impostor-node"
-ENVOY = "/usr/local/bin/envoy"
 
 
 @dataclass
@@ -202,12 +199,12 @@ class World:
     def has_half_open(self, datacenter: str) -> bool:
         """Return whether a datacenter's gateway waits for the end of a TCP handshake."""
         address = self.gateways(datacenter)[0]["status"]["podIP"]
-        command = ["nsenter", f"--net={_network(address)}", "ss", "-Htn", "state", "syn-recv"]
+        command = ["nsenter", f"--net={find_network(address)}", "ss", "-Htn", "state", "syn-recv"]
         return bool(subprocess.run(command, check=True, capture_output=True).stdout)
 
     def iptables(self, address: str, *rule: str) -> None:
         """Run iptables in the network namespace of the pod with this address."""
-        enter = ["nsenter", f"--net={_network(address)}", "iptables", "-w"]
+        enter = ["nsenter", f"--net={find_network(address)}", "iptables", "-w"]
         subprocess.run([*enter, *rule], check=True, capture_output=True)
 
     @contextmanager
@@ -239,42 +236,6 @@ class World:
         return stats.strip().endswith(": 1")
 
     @contextmanager
-    def held(self, connections: int) -> Iterator[None]:
-        """Open connections from the source to a destination that doesn't respond, one after the other.
-
-        If Envoy opens several connections at the same time and one fails, Envoy also fails the requests that wait for
-        the other connections.
-        """
-        self.switch("slow")
-        mark, done = "held-connections", "/tmp/held"  # noqa: S108 - in the pod
-        program = f"""# {mark}
-import pathlib, socket, time
-connections = []
-for _ in range({connections}):
-    connections.append(socket.create_connection(("127.0.0.1", 9000), timeout={ACCEPTED_S}))
-    connections[-1].sendall(b"x")
-    try:
-        connections[-1].recv(1)
-    except OSError:
-        pass
-pathlib.Path("{done}").touch()
-time.sleep(600)
-"""
-        within = ("exec", self.source.name, "-c", "service", "--", "sh", "-c")
-        ready = f"until [ -e {done} ]; do sleep 0.1; done"
-        self.kubectl(
-            self.source.datacenter,
-            *within,
-            f"rm -f {done}; python3 -c {shlex.quote(program)} >/dev/null 2>&1 & {ready}",
-        )
-        try:
-            yield
-        finally:
-            end = f"for p in /proc/[0-9]*; do grep -q {mark} $p/cmdline 2>/dev/null && kill ${{p#/proc/}}; done; true"
-            self.kubectl(self.source.datacenter, *within, end, check=False)
-            self.switch("")
-
-    @contextmanager
     def replaced(self, address: str, port: int = SIDECAR_PORT) -> Iterator[None]:
         """Register another sidecar for the destination, while its own Envoy keeps running."""
         entry = self.destination.sidecar()
@@ -295,7 +256,7 @@ time.sleep(600)
 
     def process(self, program: str, datacenter: str) -> int:
         """Return the process ID of a Kubernetes component in a datacenter."""
-        numbers = [pid for pid in _processes(program) if f"/{datacenter}/" in _command(pid)]
+        numbers = [pid for pid in list_processes(program) if f"/{datacenter}/" in read_command(pid)]
         assert len(numbers) == 1, numbers
         return numbers[0]
 
@@ -344,27 +305,6 @@ time.sleep(600)
         itself = self.consul(datacenter)._client.agent.self()
         return bool(itself["Stats"]["serf_wan"]["health_score"] == "0")
 
-    def dns(self, datacenter: str) -> str:
-        """Return a cluster's Corefile."""
-        return str(self.lab.get(datacenter, "-n", "kube-system", "configmap", "coredns")["data"]["Corefile"])
-
-    def write_dns(self, datacenter: str, corefile: str) -> None:
-        """Write the Corefile and restart CoreDNS, because the kubelet updates files only each minute."""
-        where = (datacenter, "-n", "kube-system")
-        body = json.dumps({"data": {"Corefile": corefile}})
-        self.lab.kubectl(*where, "patch", "configmap", "coredns", "--type=merge", "-p", body)
-        self.scale_dns(datacenter, 0)
-        self.scale_dns(datacenter, 1)
-
-    def scale_dns(self, datacenter: str, replicas: int) -> None:
-        """Scale CoreDNS and wait until its pods are deleted or ready."""
-        where = (datacenter, "-n", "kube-system")
-        self.lab.kubectl(*where, "scale", "deployment", "coredns", f"--replicas={replicas}")
-        if replicas:
-            self.lab.kubectl(*where, "rollout", "status", "deployment", "coredns", "--timeout=60s")
-        else:
-            self.wait_for(lambda: not self.pods(datacenter, "k8s-app=kube-dns", "kube-system"), "no CoreDNS")
-
     def config(self, kind: str, name: str, **body: Any) -> None:
         """Write a config entry."""
         self.context.consul(self.context.federation.primary.name).write_config_entry(
@@ -375,77 +315,6 @@ time.sleep(600)
         """Delete a config entry."""
         self.context.consul(self.context.federation.primary.name).delete_config_entry(kind, name)
 
-    def kill_until_pause(self, placed: Workload, container: str, words: str) -> None:
-        """Kill a program in a workload's container until the kubelet delays restarts for longer than a trace takes."""
-        while not self.backs_off(placed, container):
-            if pid := program_at(words, placed.address):
-                kill(pid, signal.SIGKILL)
-            self.wait_for(
-                lambda: bool(self.backs_off(placed, container) or program_at(words, placed.address)),
-                "the next, or a pause",
-            )
-
-    def backs_off(self, placed: Workload, container: str) -> bool:
-        """Return whether the kubelet delays the restart of one of a workload's containers for more than 10 s."""
-        states = self.lab.get(placed.datacenter, "-n", NAMESPACE, "pod", placed.name)["status"]
-        found = next(state for state in states["containerStatuses"] if state["name"] == container)
-        waiting = found["state"].get("waiting", {})
-        first = waiting.get("message", "").startswith("back-off 10s")
-        return waiting.get("reason") == "CrashLoopBackOff" and not first
-
     def switch(self, mode: str) -> None:
         """Enable a fault of the destination's program."""
         workload.switch(self.lab, self.destination, mode)
-
-
-@contextmanager
-def frozen(pid: int) -> Iterator[None]:
-    """Pause a process until the context exits. Its connections stay open, but the process does not respond."""
-    kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        kill(pid, signal.SIGCONT)
-
-
-def _processes(word: str) -> list[int]:
-    return [
-        int(entry.name)
-        for entry in Path("/proc").iterdir()
-        if entry.name.isdigit() and word in _command(int(entry.name))
-    ]
-
-
-def _command(pid: int) -> str:
-    try:
-        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
-    except OSError:
-        return ""
-
-
-def _network(address: str) -> str:
-    """Return the path of the network namespace that has this address."""
-    found = program_at("", address)
-    assert found, f"no process has the address {address}"
-    return f"/proc/{found}/ns/net"
-
-
-def envoy_of(address: str) -> int:
-    """Return the process ID of the Envoy in the pod with this address. Fail if it is not running."""
-    found = envoy_at(address)
-    assert found, f"no Envoy has the address {address}"
-    return found
-
-
-def envoy_at(address: str) -> int:
-    """Return the process ID of the Envoy in the pod with this address, or 0 if it is not running."""
-    return program_at(ENVOY, address)
-
-
-def program_at(words: str, address: str) -> int:
-    """Return the ID of a process in the pod with this address whose command contains these words, or 0."""
-    for pid in _processes(words):
-        with suppress(OSError):  # the process has just ended
-            if f"|-- {address}\n" in Path(f"/proc/{pid}/net/fib_trie").read_text():
-                return pid
-    return 0

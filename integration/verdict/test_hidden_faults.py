@@ -12,7 +12,7 @@ import pytest
 from expose.apps import CALLING, NGINX, SERVING, build_image, create_pod
 from federation.mesh import wait_for
 from pasting.shell import paste
-from tracing.world import envoy_of
+from tracing.processes import envoy_of
 from verdict.breaking.base import list_proxies
 from verdict.shop import PORTS, Shop, create_service
 from verdict.views import Views, open_page

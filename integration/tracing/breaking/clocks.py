@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from tracing.breaking.breakage import breakage
 from tracing.clock import shifted
-from tracing.world import World, envoy_of
+from tracing.processes import envoy_of
+from tracing.world import World
 
 from meshkit.base.model.clocks import is_skewed
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from tracing import coredns
 from tracing.breaking.breakage import breakage
 from tracing.world import World
 
@@ -19,15 +20,17 @@ def dns_not_forwarded(world: World) -> Iterator[None]:
 
 @breakage("dns_not_forwarded", "lookup", "degraded", words=("is not from meshkit",))
 def dns_forwarded_to_nobody(world: World) -> Iterator[None]:
-    before = world.dns(world.source.datacenter)
-    world.write_dns(world.source.datacenter, f"{before}\nconsul:53 {{\n    errors\n    forward . {NOBODY}\n}}\n")
+    before = coredns.read_corefile(world, world.source.datacenter)
+    coredns.write_corefile(
+        world, world.source.datacenter, f"{before}\nconsul:53 {{\n    errors\n    forward . {NOBODY}\n}}\n"
+    )
     yield
-    world.write_dns(world.source.datacenter, before)
+    coredns.write_corefile(world, world.source.datacenter, before)
 
 
 @breakage("cluster_dns_down", "lookup", "degraded", words=("has 0 replicas",))
 def dns_down(world: World) -> Iterator[None]:
     dc = world.source.datacenter
-    world.scale_dns(dc, 0)
+    coredns.scale(world, dc, 0)
     yield
-    world.scale_dns(dc, 1)
+    coredns.scale(world, dc, 1)

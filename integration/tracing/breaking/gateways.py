@@ -10,7 +10,8 @@ from os import kill
 from typing import Any
 
 from tracing.breaking.breakage import breakage
-from tracing.world import World, envoy_of, frozen
+from tracing.processes import envoy_of, frozen
+from tracing.world import World
 
 from meshkit.lab.waiting import wait_until
 

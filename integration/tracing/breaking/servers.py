@@ -10,7 +10,8 @@ from datetime import UTC, datetime
 
 from tracing.breaking.access import delete_token
 from tracing.breaking.breakage import breakage
-from tracing.world import World, frozen
+from tracing.processes import frozen
+from tracing.world import World
 
 from meshkit.clusters.backends.base.kube import Manifest
 from meshkit.mesh.pki import profiles

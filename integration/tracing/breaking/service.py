@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tracing.breaking.breakage import breakage
+from tracing.crashes import kill_until_pause
 from tracing.workload import PORT
 from tracing.world import World
 
@@ -52,7 +53,7 @@ def service_not_listening(world: World) -> Iterator[None]:
 
 @breakage("service_not_listening", "service", words=("exited with code",))
 def service_crashes(world: World) -> Iterator[None]:
-    world.kill_until_pause(world.destination, "service", "python3 -c")
+    kill_until_pause(world, world.destination, "service", "python3 -c")
     yield
 
 

@@ -10,8 +10,11 @@ from os import kill
 
 from tracing import impostor
 from tracing.breaking.breakage import breakage
+from tracing.connections import held
+from tracing.crashes import kill_until_pause
+from tracing.processes import ENVOY, envoy_of
 from tracing.workload import PORT, SIDECAR_PORT, Upstream
-from tracing.world import ENVOY, World, envoy_of
+from tracing.world import World
 
 
 @breakage("wrong_san", "destination sidecar")
@@ -40,7 +43,7 @@ def connection_limit(world: World) -> Iterator[None]:
     entry["Service"]["Proxy"]["Upstreams"][0]["Config"] = limits
     world.register(entry, world.source.datacenter)
     world.configured(world.source, '"max_connections": 1')
-    with world.held(4):
+    with held(world, 4):
         yield
     world.register(world.source.sidecar(), world.source.datacenter)
 
@@ -51,7 +54,7 @@ def inbound_connection_limit(world: World) -> Iterator[None]:
     config = {"xds_fetch_timeout_ms": 2000, "max_inbound_connections": 1}
     world.register(world.destination.sidecar(Config=config))
     world.configured(world.destination, "inbound_connection_limit")
-    with world.held(2):
+    with held(world, 2):
         yield
     world.register(world.destination.sidecar())
 
@@ -111,13 +114,13 @@ def source_sidecar_hangs(world: World) -> Iterator[None]:
 
 @breakage("sidecar_down", "destination sidecar")
 def sidecar_down(world: World) -> Iterator[None]:
-    world.kill_until_pause(world.destination, "envoy", ENVOY)
+    kill_until_pause(world, world.destination, "envoy", ENVOY)
     yield
 
 
 @breakage("sidecar_down", "source sidecar")
 def source_sidecar_down(world: World) -> Iterator[None]:
-    world.kill_until_pause(world.source, "envoy", ENVOY)
+    kill_until_pause(world, world.source, "envoy", ENVOY)
     yield
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from tracing import workload
+from tracing import coredns, workload
 from tracing.breaking import sidecars
 from tracing.breaking.breakage import breakage
 from tracing.workload import Workload
@@ -110,12 +110,14 @@ def gateway_token_cannot_read_the_node(world: World) -> Iterator[None]:
 @breakage("token_lacks_right", "lookup", by_name=True, words=("meshkit: dns", "node:read on backend-node"))
 def dns_token_reads_no_nodes(world: World) -> Iterator[None]:
     dc = world.source.datacenter
-    before = world.dns(dc)
+    before = coredns.read_corefile(world, dc)
     server = world.pods(dc, "component=server")[0]["status"]["podIP"]
-    world.write_dns(dc, f"{before}\nconsul:53 {{\n    forward . {server}:8600 {{\n        force_tcp\n    }}\n}}\n")
+    coredns.write_corefile(
+        world, dc, f"{before}\nconsul:53 {{\n    forward . {server}:8600 {{\n        force_tcp\n    }}\n}}\n"
+    )
     with _own_policy(world, "meshkit-dns", 'node_prefix "" { policy = "deny" }'):
         yield
-    world.write_dns(dc, before)
+    coredns.write_corefile(world, dc, before)
 
 
 @breakage("token_lacks_right", "lookup", words=("replication", "service:read on backend"))

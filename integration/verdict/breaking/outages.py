@@ -5,7 +5,7 @@ import os
 import signal
 
 from expose.apps import CALLING, SERVING
-from tracing.world import envoy_of
+from tracing.processes import envoy_of
 from verdict.breaking.base import (
     ABSENT,
     DEPLOYMENT,
