@@ -12,7 +12,6 @@ ABOUT_EXPOSURES = f'max_over_time({CRITICAL}, alertname=~"MeshExp.*"}}[1h])'
 """These also count if the rule waits for only a few seconds."""
 SERVERS_WERE_DOWN = f'max_over_time({CRITICAL}, alertname="MeshProbeBudgetFastBurn", probe="rpc"}}[1h])'
 """Each datacenter has one server. If its restart for new tokens is slow, the servers' calls really use their budget."""
-FIRED = f"({WITH_DEFAULT_WAIT} unless {SERVERS_WERE_DOWN}) or {ABOUT_EXPOSURES}"
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -48,6 +47,7 @@ def rotate(shop):
     yield
 
 
+# The rotation is last, because the queries also see the alerts of earlier tests.
 @pytest.mark.parametrize("operation", [drain, shift, roll_out_application_and_proxies, rotate])
 def test_maintenance_raises_no_critical_alert(shop, monitors, views, operation):
     def is_quiet():
@@ -62,4 +62,5 @@ def test_maintenance_raises_no_critical_alert(shop, monitors, views, operation):
                 views.wait_for(view, lambda report: report.is_healthy)
             wait_for(is_quiet, "the end of pending critical alerts")
     assert all(client.outcomes)
-    assert [monitor.query(FIRED) for monitor in monitors] == [[], []]
+    critical = f"({WITH_DEFAULT_WAIT} unless {SERVERS_WERE_DOWN})" if operation is rotate else WITH_DEFAULT_WAIT
+    assert [monitor.query(f"{critical} or {ABOUT_EXPOSURES}") for monitor in monitors] == [[], []]
