@@ -60,7 +60,8 @@ WEBSOCKET = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
 class _Empty:
     """A cluster that returns no objects, and records the applied ones."""
 
-    def __init__(self) -> None:
+    def __init__(self, context: str) -> None:
+        self.context = context
         self.applied: list[Manifest] = []
 
     def apply(self, manifest: Manifest) -> None:
@@ -82,7 +83,7 @@ def create(folder: Path, count: int, *, large: bool = False) -> list[str]:
     federation = from_arguments(names, chart="light", servers=1, gateways=1)
     state = State(federation.name)
     clock = SystemClock()
-    kube: Any = {name: _Empty() for name in names}
+    kube: Any = {name: _Empty(name) for name in names}
     context = Context(
         federation=federation,
         state=state,
