@@ -48,7 +48,7 @@ def replace_mesh_ca(world):
         return False
 
     with world.shop.connect() as context:
-        mesh_ca._create_root(context)
+        mesh_ca.create_root(context)
     wait_for(has_new_certificates, "certificates from the new CA")
 
 
@@ -89,7 +89,7 @@ def _read_server(world, side):
 
 def _read_intermediate(world, side):
     with world.shop.connect() as context:
-        root = mesh_ca._get_active_root(context, world.names[side])
+        root = mesh_ca.get_active_root(context, world.names[side])
     return [inspect.inspect(pem).not_before.timestamp() for pem in (root["IntermediateCerts"] or ())[-1:]]
 
 
