@@ -322,7 +322,7 @@ class Agent(JsonHandler):
         self.send_json(self._answer(url.path, {name: values[0] for name, values in parse_qs(url.query).items()}))
 
     def _answer(self, path: str, query: dict[str, str]) -> Any:
-        """Return the response of the cluster's mesh probe, which contains the last results or the results of a day."""
+        """Return the response of the cluster's mesh probe: the last results, no outages, or the results of a day."""
         others = [name for name in self.server.world["addresses"] if name != self.cluster]
         now = time.time()
         head = {"source": self.cluster, "now": now, "unhealthy": ""}
@@ -331,6 +331,9 @@ class Agent(JsonHandler):
                 (name, probe_service(name), layer, now, 60, 0, 0, 0.0, "", 0.07) for name in others for layer in LAYERS
             ]
             return head | {"columns": COLUMNS, "rows": rows}
+        if path.endswith("/outages"):
+            no_problems = {"unreadable": {}, "unread_namespaces": {}, "webhook": {}, "storage_error": ""}
+            return head | {"recorded_since": 0.0, "records": [], **no_problems}
         layer = query["probe"]
         begins = range(int(now - DAY_S), int(now), ROLL_UP_S)
         series = [Series(self.cluster, name, probe_service(name), layer) for name in others]
