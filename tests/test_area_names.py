@@ -20,6 +20,7 @@ def find_missing_names(source):
         for alias in node.names
     }
     values = {name: pkgutil.resolve_name(".".join(parts)) for name, parts in imported.items()}
+    # A variable or parameter can have the name of a module, and hide it.
     variables = {node.id for node in nodes if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store)}
     variables |= {node.arg for node in nodes if isinstance(node, ast.arg)}
     modules = {name: value for name, value in values.items() if isinstance(value, ModuleType) and name not in variables}

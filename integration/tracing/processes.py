@@ -31,7 +31,7 @@ def list_processes(word: str) -> list[int]:
 
 
 def read_command(pid: int) -> str:
-    """Return the command of a process, or nothing if it has ended."""
+    """Return the command of a process, or an empty string if it has ended."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
     except OSError:
@@ -47,14 +47,9 @@ def find_network(address: str) -> str:
 
 def envoy_of(address: str) -> int:
     """Return the process ID of the Envoy in the pod with this address. Fail if it is not running."""
-    found = envoy_at(address)
+    found = program_at(ENVOY, address)
     assert found, f"no Envoy has the address {address}"
     return found
-
-
-def envoy_at(address: str) -> int:
-    """Return the process ID of the Envoy in the pod with this address, or 0 if it is not running."""
-    return program_at(ENVOY, address)
 
 
 def program_at(words: str, address: str) -> int:
