@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-import resource
+import os
 import sys
 import time
 from collections import Counter
@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from bench import usage
 from meshkit.probes.engine import Engine
 from meshkit.probes.probe import Probe, create_target, list_references
 from meshkit.probes.sample import Sample
@@ -62,7 +63,7 @@ def main() -> None:
         "reasons": dict(reasons),
         "cpu_s": time.process_time() - before,
         "wall_s": time.monotonic() - begin,
-        "rss_mb": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024,
+        "rss_mb": usage.read_peak_mb(os.getpid()),
         "late": sum(delay > LATE_S for delay in delays),
         "started": len(delays),
         "skipped": skips.total(),
