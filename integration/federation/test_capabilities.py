@@ -35,6 +35,13 @@ def test_only_old_servers_show_catalog_without_token(federated):
     assert "Permission denied" in request("/v1/catalog/register", "-XPUT", "-d", '{"Node": "a", "Address": "a"}')
 
 
+def test_servers_of_both_roles_block_acl_bootstrap(federated):
+    """Consul itself refuses only after the first leader has created a management token."""
+    for name in federated.names:
+        answer = federated.execute(name, SERVER, "curl", "-sk", "-XPUT", "https://127.0.0.1:8501/v1/acl/bootstrap")
+        assert "Endpoint is blocked" in answer
+
+
 def test_only_old_servers_get_spare_entries(federated):
     found = federated.meshkit("consul", "--", "watch", "-type=service", "-service=mesh-gateway").stdout
     assert ("spare-1" in found) == capabilities.UNLIMITED_XDS_STREAMS.is_missing_in(CONSUL_VERSION)

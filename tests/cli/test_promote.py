@@ -38,6 +38,14 @@ def test_federation_moves_completely(team):
     assert "web" in team.run("intentions").out
 
 
+def test_promotion_names_token_of_foreign_bootstrap(team):
+    assert "ACL bootstrap" not in team.run("promote gke --yes").err
+    token = {"AccessorID": "foreign", "Description": roles.BOOTSTRAPPED, "Policies": [{"Name": "global-management"}]}
+    team.world.wan.store("gke").tokens["unknown"] = token
+
+    assert "acl token delete -id foreign" in team.run(PROMOTE).err
+
+
 def test_promotion_can_be_undone_and_repeated(team):
     team.run(PROMOTE)
     assert not json.loads(team.run(f"{PROMOTE} -o json").out)["changed"]

@@ -39,6 +39,8 @@ stop trying to reach a failed datacenter after 72 hours, and join it again only 
   "connect" (dict "enabled" true "enable_mesh_gateway_wan_federation" $g.federation.enabled)
   "acl" $acl
 -}}
+{{- /* A primary's first leader would give a management token to a caller that is faster than initial_management. */ -}}
+{{- $_ := set $config "http_config" (dict "block_endpoints" (list "/v1/acl/bootstrap")) -}}
 {{- if include "consul.hasServerMetrics" . -}}
 {{- $_ := set $config "telemetry" (include "consul.telemetry" . | fromYaml) -}}
 {{- end -}}

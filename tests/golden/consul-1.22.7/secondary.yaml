@@ -284,6 +284,11 @@ data:
         }
       },
       "domain": "consul",
+      "http_config": {
+        "block_endpoints": [
+          "/v1/acl/bootstrap"
+        ]
+      },
       "leave_on_terminate": false,
       "log_level": "info",
       "performance": {

@@ -1,8 +1,8 @@
 """Restart the Consul servers in their new roles, and verify each datacenter before the next one.
 
 The new primary starts with a management token that Consul doesn't have yet. Only its creation closes the ACL bootstrap,
-which would otherwise give a management token to anyone. The old primary restarts last, because two secondaries that
-name each other would forward writes in a circle.
+which gives a management token to anyone who reaches a server that doesn't block it. The old primary restarts last,
+because two secondaries that name each other would forward writes in a circle.
 """
 
 from __future__ import annotations
@@ -28,6 +28,9 @@ PRIMARY = "primary"
 SECONDARIES = "secondaries"
 TEST_SERVICE = "meshkit-promotion"
 """The name in the certificates that show whether a datacenter can sign. No intention names it."""
+
+BOOTSTRAPPED = "Bootstrap Token (Global Management)"
+"""The description that Consul gives to the token of an ACL bootstrap. meshkit keeps no such token."""
 
 
 def is_installed_as_primary(context: Context, dc: Datacenter) -> bool:
@@ -58,6 +61,7 @@ def start_primary(promotion: Promotion, context: Context) -> None:
         return "" if promotion.root else _find_signing_problem(context, primary)
 
     wait(pending, hint=_suggest_return(promotion))
+    _warn_of_bootstrap(context, primary)
 
 
 def start_secondaries(promotion: Promotion, confirm: Confirm, context: Context) -> None:
@@ -69,6 +73,17 @@ def start_secondaries(promotion: Promotion, confirm: Confirm, context: Context) 
         if is_installed_as_primary(context, dc):
             _confirm_late_changes(context, dc, confirm)
         _start_secondary(promotion, context, dc)
+
+
+def _warn_of_bootstrap(context: Context, primary: Datacenter) -> None:
+    """Name a management token that a caller got through a server that did not block the ACL bootstrap."""
+    for token in context.consul(primary.name).tokens():
+        if token.get("Description") == BOOTSTRAPPED:
+            text = (
+                "a caller got a management token from Consul's ACL bootstrap. If that wasn't you, review all tokens "
+                f"and intentions, and delete it: meshkit consul -- acl token delete -id {token['AccessorID']}"
+            )
+            context.observe(Note(text, primary.name))
 
 
 def _start_secondary(promotion: Promotion, context: Context, dc: Datacenter) -> None:
