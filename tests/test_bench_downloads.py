@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 import pytest
-from bench import download_client, download_rows, download_server, downloads, pooled_client
+from bench import download_client, download_rows, download_server, downloads, pod_processes, pooled_client
 
 
 @contextmanager
@@ -88,3 +88,8 @@ def test_memory_aim_needs_full_buffers_and_whole_downloads(container, stalled, f
     (row,) = download_rows.DESCRIPTIONS["paused"](found)
     assert row[-1] == f"under 300 MiB: {result}"
     assert downloads.count_failures({"paused": found}) == failed
+
+
+def test_negative_reserve_of_socket_is_not_four_gigabytes():
+    line = "skmem:(r5000,rb131072,t0,tb87040,f{},w200,o0,bl0,d0)\n"
+    assert pod_processes.count_buffers(line.format(100) + line.format(2**32 - 300)) == 2 * 5200 - 200

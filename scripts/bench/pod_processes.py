@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from ctypes import c_int32
 from pathlib import Path
 
 from meshkit.base.errors import MeshkitError
@@ -48,7 +49,7 @@ def read_memory(pid: int) -> dict[str, int]:
         raise ProcessLookupError(pid)
     resident = 1024 * int(status.partition("VmRSS:")[2].split()[0])
     sockets = run("nsenter", f"--net=/proc/{pid}/ns/net", "ss", "--tcp", "--memory", "--numeric", check=False)
-    buffers = sum(int(number) for numbers in SOCKET_MEMORY.findall(sockets) for number in numbers)
+    buffers = count_buffers(sockets)
     lines = Path(f"/proc/{pid}/cgroup").read_text(encoding="ascii").splitlines()
     groups = {controller: path.lstrip("/") for _, controller, path in (line.split(":", 2) for line in lines)}
     if "memory" in groups:  # cgroup v1 doesn't count the buffers of sockets
@@ -56,6 +57,11 @@ def read_memory(pid: int) -> dict[str, int]:
     else:
         container = int((cgroups.ROOT / groups[""] / "memory.current").read_text())
     return {"resident": resident, "buffers": buffers, "container": container}
+
+
+def count_buffers(sockets: str) -> int:
+    """Return the bytes of all sockets in the output of ss(8), which prints a negative reserve as an unsigned number."""
+    return sum(c_int32(int(number)).value for numbers in SOCKET_MEMORY.findall(sockets) for number in numbers)
 
 
 def _list_processes(program: str) -> Iterator[tuple[int, str]]:
