@@ -60,8 +60,7 @@ def test_bench_scale_measures_commands(tmp_path: Path) -> None:
         assert figures["2"][command]["memory_mb"] > 10
     for command in ("status", "preflight-light", "preflight-official"):
         assert figures["large"][command]["calls_per_cluster"] > 10
-        assert 10 < figures["large"][command]["memory_mb"] < 200
-    assert figures["large"]["kubectl"]["memory_mb"] > 10
+        assert 10 < figures["large"][command]["memory_mb"] < figures["large"]["kubectl"]["memory_mb"] / 3
 
 
 @pytest.mark.long
