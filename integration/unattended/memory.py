@@ -10,12 +10,15 @@ from unattended.world import SIDES, UNAVAILABLE
 
 from meshkit.base.kubernetes import get_value
 from meshkit.lab import cgroups
+from meshkit.services.expose.proxy_names import CONTROL_CONTAINER
 
 MIB = 1 << 20
 WARM_UP_S = 180
 MIN_LIFE_S = 900
 MIN_STEP_MIB = 0.5
 MIN_STEP_SHARE = 0.02
+TABLES_MIB = {CONTROL_CONTAINER: 8}
+"""The size of a container's bounded tables. The soak's few requests fill those of a proxy's agent only slowly."""
 
 
 class Memory:
@@ -41,8 +44,8 @@ class Memory:
             life_s = samples[-1][0] - began
             if life_s >= MIN_LIFE_S:
                 quarters = split_quarters([value for at, value in samples if at >= began + WARM_UP_S])
-                figures = {"minutes": round(life_s / 60), "mib": quarters, "grows": is_growing(quarters)}
-                found.append({"container": name, **figures})
+                grows = is_growing(quarters, name.rpartition("/")[2])
+                found.append({"container": name, "minutes": round(life_s / 60), "mib": quarters, "grows": grows})
         return found
 
     def _sample_container(self, side, name, status):
@@ -59,8 +62,10 @@ def split_quarters(values):
     return [round(median(values[start:end]), 1) for start, end in pairwise(bounds)]
 
 
-def is_growing(quarters):
-    """Return whether each quarter needs clearly more memory than the one before."""
+def is_growing(quarters, container):
+    """Return whether each quarter needs clearly more memory than the one before, beyond the bounded tables."""
+    if quarters[-1] - quarters[0] <= TABLES_MIB.get(container, 0):
+        return False
     return all(later - earlier > max(MIN_STEP_MIB, MIN_STEP_SHARE * earlier) for earlier, later in pairwise(quarters))
 
 

@@ -50,4 +50,11 @@ def test_failures_and_silence_count_unless_an_event_explains_them():
     ],
 )
 def test_only_steady_growth_of_memory_counts(values, grows):
-    assert memory.is_growing(memory.split_quarters(values)) == grows
+    assert memory.is_growing(memory.split_quarters(values), "keeper") == grows
+
+
+def test_agent_may_grow_only_by_the_size_of_its_tables():
+    filling = [30, 32, 34, 36]
+    assert memory.is_growing(filling, "envoy")
+    assert not memory.is_growing(filling, "control")
+    assert memory.is_growing([30, 33, 36, 39], "control")
