@@ -140,6 +140,13 @@ def test_links_lead_to_files_and_headings(page: str) -> None:
     assert broken == []
 
 
+@pytest.mark.parametrize("page", sorted(PAGES.keys() - {"CHANGELOG.md"}))
+def test_headings_are_unique(page: str) -> None:
+    """A link leads only to the first of two equal headings."""
+    anchors = [_get_anchor(heading) for heading in HEADING.findall(BLOCK.sub("", PAGES[page]))]
+    assert {anchor for anchor in anchors if anchors.count(anchor) > 1} == set()
+
+
 def test_design_picture_shows_packages_in_order_of_layers() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]["contracts"]
     packages = [name for layer in contracts[0]["layers"] for name in layer.split(" | ")]
