@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -13,7 +13,8 @@ from meshkit.api.results import Result
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Note, ignore
 from meshkit.base.kubernetes import create_namespace
-from meshkit.base.model.changes import StepResult
+from meshkit.base.model.changes import Change, StepResult
+from meshkit.base.model.deletions import Deletion
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters import clients, deletion_plans
@@ -76,20 +77,13 @@ def federate(  # noqa: PLR0913 - the options of the command
             )
             deletions = [*dropped, *removal.list_deletions(context, ending)]
             deletions += observer_removal.list_deletions(context, unwanted_observers)
-
         wider = widenings.find_in_federation(known, context.federation)
+        question = _choose_question(wanted, deletions, is_ambiguous=is_ambiguous, ends_exports=bool(ending))
 
         def ask() -> None:
             caller.say(clusters)
-            if wider and not dry_run:
-                caller.say(widenings.describe(wider))
-                caller.confirm(f"widen access to federation {wanted.name}?")
-            if is_ambiguous and not dry_run:
-                caller.confirm(f"join these {len(wanted.datacenters)} clusters in federation {wanted.name}?")
-            elif ending and not dry_run:
-                caller.confirm(f"turn off ServiceExports in federation {wanted.name}, and end all calls through them?")
-            elif deletions and not dry_run:
-                caller.confirm(f"update federation {wanted.name}, and delete these objects?")
+            if not dry_run:
+                _confirm(caller, wanted, wider, question)
 
         deletion_plans.approve(context, deletions, ask)
         if dry_run:
@@ -104,6 +98,25 @@ def federate(  # noqa: PLR0913 - the options of the command
         namespaces.raise_skipped(context)
         tests.report(context)
         return replace(result, answers=answers)
+
+
+def _choose_question(
+    wanted: Federation, deletions: Sequence[Deletion], *, is_ambiguous: bool, ends_exports: bool
+) -> str:
+    """Return the question about the plan's largest risk, or an empty text if it has none."""
+    if is_ambiguous:
+        return f"join these {len(wanted.datacenters)} clusters in federation {wanted.name}?"
+    if ends_exports:
+        return f"turn off ServiceExports in federation {wanted.name}, and end all calls through them?"
+    return f"update federation {wanted.name}, and delete these objects?" if deletions else ""
+
+
+def _confirm(caller: Caller, wanted: Federation, wider: Sequence[Change], question: str) -> None:
+    if wider:
+        caller.say(widenings.describe(wider))
+        caller.confirm(f"widen access to federation {wanted.name}?")
+    if question:
+        caller.confirm(question)
 
 
 def _check_new_members(wanted: Federation, known: Federation | None) -> None:
