@@ -47,6 +47,8 @@ def _compare(before: Datacenter | Federation, after: Datacenter | Federation, sc
 
 
 def _format(value: object) -> str:
+    if isinstance(value, bool):
+        return "on" if value else "off"
     if isinstance(value, tuple | list):
         return ", ".join(map(str, value)) or "none"
     if isinstance(value, Mapping):

@@ -23,3 +23,8 @@ def test_describe_lists_each_difference_without_helm_values() -> None:
     ]
     assert list(differences.describe(after, before))[-1] == "eks: Helm values changed"
     assert "gke: left the federation" in differences.describe(after, before)
+
+
+def test_describe_shows_switches_as_on_and_off() -> None:
+    before = described(("aks", "eks"))
+    assert list(differences.describe(before, replace(before, gitops=True))) == ["gitops: on instead of off"]
