@@ -76,6 +76,8 @@ def _create(context: Context) -> None:
     else:
         created = Authority.create(profiles.load("ca"), context.federation.name, read_time(context))
         _distribute(context, saved + created.certificate_pem)
+        if context.state.passphrase and not context.state.is_ca_key_encrypted():
+            context.observe(Note("encrypting the new CA key with your passphrase, which later commands will need"))
         context.state.save_authority(created, trusted=saved)
     shared_state.publish_everywhere(context)
 

@@ -146,9 +146,13 @@ class State:
                 code="ca_key_missing",
             )
 
+    def is_ca_key_encrypted(self) -> bool:
+        """Return whether the CA key on this machine needs a passphrase."""
+        return ENCRYPTED in (self._read(AUTHORITY) or b"")
+
     def require_passphrase(self) -> None:
         """Raise MeshkitError if the CA key is encrypted, but there is no passphrase to encrypt a new key."""
-        if ENCRYPTED in (self._read(AUTHORITY) or b"") and not self.passphrase:
+        if self.is_ca_key_encrypted() and not self.passphrase:
             raise MeshkitError("the new CA key needs a passphrase", hint=PASSPHRASE_HINT, code="ca_key_locked")
 
     def ca_certificate(self) -> str | None:

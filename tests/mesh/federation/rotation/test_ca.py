@@ -52,6 +52,14 @@ def test_rotation_replaces_ca_everywhere(mesh: FakeFederation) -> None:
     check_ca(mesh, old)
 
 
+def test_first_encryption_of_key_is_reported(mesh: FakeFederation) -> None:
+    for _ in range(2):
+        runner.run(mesh.context(state=State("mesh", b"also for backups")), STEPS)
+
+    assert mesh.state.is_ca_key_encrypted()
+    assert len([event for event in mesh.events if isinstance(event, Note) and "passphrase" in event.text]) == 1
+
+
 def test_scheduled_probes_trust_new_ca(mesh: FakeFederation) -> None:
     # The agent runs the first entry, and a CronJob runs the second entry.
     mesh_schedules.deploy_schedule(
