@@ -114,6 +114,10 @@ def test_current_code_continues_federation(earlier: Earlier) -> None:
     deadline = mesh.federate()["deadline"]
 
     assert datetime.fromisoformat(deadline["at"]) > datetime.now(UTC) + timedelta(days=5 * 366)
+    if earlier.release.commit in NEED_NEW_CONSUL:
+        # Their state implies Consul 1.22.7, which leaks keys. The lab's Consul ends that leak.
+        assert "meshkit rotate mesh-ca" in mesh.meshkit("status", check=False).stdout
+        mesh.meshkit("rotate", "mesh-ca", "--yes")
     assert mesh.identity() == identity
     assert writes(mesh.federate("--dry-run")) == []
     check_schedule_and_results(earlier)
