@@ -20,13 +20,12 @@ from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.base.model.changes import Change
 from meshkit.clusters.steps import Step
 from meshkit.deploy.rollout import roll_out
-from meshkit.mesh.federation import shared_state
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.components import GATEWAYS
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.rotation.replacement import save_secrets
+from meshkit.mesh.federation.rotation.replacement import save_final_secrets, save_secrets
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.unfinished import CA, GOSSIP_KEY, MESH_CA, ORDER, TOKENS
@@ -101,9 +100,8 @@ def _settle(name: str, context: Context) -> None:
         due[name] = newest
     else:
         del due[name]
-    secrets = read_secrets(context)
-    context.state.save_secrets(replace(secrets, due=due, former_members=secrets.former_members if due else ()))
-    shared_state.publish_everywhere(context)
+    former = read_secrets(context).former_members if due else ()
+    save_final_secrets(context, lambda secrets: replace(secrets, due=due, former_members=former))
 
 
 def find_obstacles(context: Context, names: Collection[str]) -> Mapping[str, str]:

@@ -81,8 +81,7 @@ class Replacement:
 
         def finish(context: Context) -> None:
             act(context)
-            context.state.save_secrets(read_secrets(context).forget(self.names))
-            shared_state.publish_everywhere(context)
+            save_final_secrets(context, lambda secrets: secrets.forget(self.names))
 
         change = Change("delete", f"old {self.title}")
         return Step("revoke", f"revoked old {self.title}", lambda _: (change,), finish, expected_s=expected_s)
@@ -158,6 +157,12 @@ def save_secrets(context: Context, change: Callable[[FederationSecrets], Federat
     """Change the secrets on this machine and in the primary's cluster."""
     context.state.save_secrets(change(read_secrets(context)))
     shared_state.publish(context)
+
+
+def save_final_secrets(context: Context, change: Callable[[FederationSecrets], FederationSecrets]) -> None:
+    """Change the secrets in the secondaries' clusters too, because no later step of the command may update them."""
+    context.state.save_secrets(change(read_secrets(context)))
+    shared_state.publish_everywhere(context)
 
 
 def _write_secrets(context: Context, dc: Datacenter, secrets: FederationSecrets) -> None:
