@@ -41,34 +41,37 @@ def create_policy() -> list[dict[str, Any]]:
     ]
 
 
+def create_standard_crds() -> list[dict[str, Any]]:
+    crds = [create_crd(plural, kind, "v1") for plural, kind in STANDARD.items()]
+    return [*crds, create_crd("referencegrants", "ReferenceGrant", "v1beta1")]
+
+
 @pytest.fixture
 def context(unfederated: Mesh) -> Iterator[str]:
-    """Return a cluster with the standard CRDs."""
-    name, kinds = unfederated.names[0], STANDARD | {"referencegrants": "ReferenceGrant"}
-    crds = [create_crd(plural, kind, "v1beta1") for plural, kind in kinds.items()]
-    unfederated.lab.apply(name, "default", *crds)
-    wait_for(lambda: f"{GROUP}/" in unfederated.lab.kubectl(name, "api-versions"), "the API group")
+    """Return a cluster with the policy, and without CRDs."""
+    name = unfederated.names[0]
+    unfederated.lab.apply(name, "default", *create_policy())
     yield name
-    everything = json.dumps({"apiVersion": "v1", "kind": "List", "items": [*crds, *create_policy()]})
+    everything = json.dumps({"apiVersion": "v1", "kind": "List", "items": [*create_standard_crds(), *create_policy()]})
     unfederated.lab.kubectl(name, "delete", "--ignore-not-found", "-f", "-", text=everything)
 
 
-def test_existing_crds_are_used_unless_policy_denies_missing_one(
-    unfederated: Mesh, context: str, tmp_path: Path
-) -> None:
-    lab, tcp = unfederated.lab, json.dumps(create_crd("tcproutes", "TCPRoute", "v1alpha2"))
+def test_policy_denies_crd_of_chart_until_standard_crds_exist(unfederated: Mesh, context: str, tmp_path: Path) -> None:
+    lab = unfederated.lab
+    tcp = json.dumps(create_crd("tcproutes", "TCPRoute", "v1alpha2"))
     chart = shutil.copytree(STANDIN, tmp_path / "consul")
-    condition = "{{- if (.Values.connectInject.apiGateway).manageNonStandardCRDs }}"
+    condition = '{{- if ne (toString .Values.global.installK8sNetworkingCRDs) "false" }}'
     (chart / "templates" / "crd.yaml").write_text(f"{condition}\n{tcp}\n{{{{- end }}}}\n")
     command = ("federate", *unfederated.names, "--chart", str(chart), "--dry-run")
-
-    assert "using the cluster's CRDs of the Gateway API" in lab.meshkit(*command).stderr
-    assert "tcproutes" not in lab.kubectl(context, "get", "crd")
-
-    lab.apply(context, "default", *create_policy())
     attempt = ("create", "--dry-run=server", "-f", "-")
     wait_for(lambda: not lab.kubectl(context, *attempt, text=tcp, check=False), "the policy's effect")
+
     said = lab.meshkit(*command, check=False).stderr
     assert f"the cluster refuses the CRD tcproutes.{GROUP}" in said
     assert POLICY in said
-    assert "--chart-version 2.0.3" in said
+    assert "install the standard CRDs" in said
+
+    lab.apply(context, "default", *create_standard_crds())
+    wait_for(lambda: f"{GROUP}/" in lab.kubectl(context, "api-versions"), "the API group")
+    assert "using the cluster's CRDs of the Gateway API" in lab.meshkit(*command).stderr
+    assert "tcproutes" not in lab.kubectl(context, "get", "crd")

@@ -76,7 +76,7 @@ def test_blocked_connections_are_reported_and_hints_open_them(mesh: Mesh, tmp_pa
         assert f"{name}: the API server can't reach pods on TCP 8080" in done.stderr
         assert "service/" not in mesh.lab.kubectl(name, "-n", NAMESPACE, "get", "service", "-o", "name")
     assert f"{secondary}: pods in {primary} can't reach the API server" in done.stderr
-    assert f"set 'chart: light' in {tmp_path}/mesh.yaml" in done.stderr
+    assert "set 'chart: light' in mesh.yaml" in done.stderr
     assert mesh.meshkit("federate", *mesh.names, "--chart", "light", "--dry-run").returncode == 0
     wait_for(lambda: not list_leftovers(mesh), "the deletion of the test's objects")
 
