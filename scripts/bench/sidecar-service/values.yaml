@@ -8,7 +8,7 @@ extraContainers: []
 # Services that the pod calls, each through its own local port: [{service: web, datacenter: eks, port: 9000}]
 upstreams: []
 image: docker.io/envoyproxy/envoy:v1.39.6
-imageConsul: docker.io/hashicorp/consul:1.22.7
+imageConsul: docker.io/hashicorp/consul:2.1.1
 imagePython: docker.io/library/python:3.13.17-slim-trixie
 imagePullPolicy: IfNotPresent
 # For registries that require credentials: [{name: SECRET}]
