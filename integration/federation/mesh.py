@@ -85,7 +85,7 @@ class Mesh:
 
     def destroy(self) -> None:
         """Destroy the federation, if the state directory has one."""
-        if self.folder.exists():
+        if (self.folder / "federation.json").exists():
             self.meshkit("destroy", "--yes")
 
     def status(self) -> dict[str, Any]:
