@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from email.utils import formatdate
+from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -346,6 +347,9 @@ class ConsulServer(JsonHandler):
 
     def do_GET(self) -> None:
         """Return the response of Consul's API for a path."""
+        if "X-Consul-Token" not in self.headers:
+            self._refuse()
+            return
         self.server.count(self.cluster)
         url = urlsplit(self.path)
         datacenter = parse_qs(url.query).get("dc", [self.cluster])[0]
@@ -358,6 +362,7 @@ class ConsulServer(JsonHandler):
             "/v1/config/service-resolver": [],
             "/v1/config/service-defaults": [],
             "/v1/connect/ca/roots": {"Roots": [{"Active": True, "RootCert": self.server.world["ca"]}]},
+            "/v1/acl/token/self": {"Description": "management"},
             "/v1/acl/replication": {"Enabled": True, "Running": True, "ReplicatedTokenIndex": 9},
             "/v1/catalog/services": {"consul": [], probe_service(datacenter): []},
         }
@@ -371,8 +376,25 @@ class ConsulServer(JsonHandler):
         elif url.path == "/v1/internal/federation-states/mesh-gateways":
             wan = {name: {"Address": address, "Port": 443} for name, address in addresses.items()}
             self.send_json({name: [{"Service": {"TaggedAddresses": {"wan": wan[name]}}}] for name in addresses})
+        elif url.path.startswith("/v1/agent/connect/ca/leaf/"):
+            self.send_json({})
         else:
             self.send_json(answers.get(url.path))
+
+    def do_PUT(self) -> None:
+        """Refuse a write, which only the tests without a token send."""
+        self._refuse()
+
+    def do_DELETE(self) -> None:
+        """Refuse a deletion, like a write."""
+        self._refuse()
+
+    def _refuse(self) -> None:
+        self.server.count(self.cluster)
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.send_response(HTTPStatus.FORBIDDEN)
+        self.send_header("Content-Length", "0")
+        self.end_headers()
 
 
 def main() -> None:
