@@ -58,6 +58,10 @@ NEW_CLUSTERS = ("new-0", "new-1")
 
 WEBSOCKET = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, 1.3
 
+LEAF = "/v1/agent/connect/ca/leaf/"
+PROTECTED = (LEAF, "/v1/acl/tokens", "/v1/snapshot")
+"""The paths of Consul's API that ``meshkit check`` reads without a token."""
+
 
 class _Empty:
     """A cluster that returns no objects, and records the applied ones."""
@@ -347,7 +351,7 @@ class ConsulServer(JsonHandler):
 
     def do_GET(self) -> None:
         """Return the response of Consul's API for a path."""
-        if "X-Consul-Token" not in self.headers:
+        if self.path.startswith(PROTECTED) and "X-Consul-Token" not in self.headers:
             self._refuse()
             return
         self.server.count(self.cluster)
@@ -376,7 +380,7 @@ class ConsulServer(JsonHandler):
         elif url.path == "/v1/internal/federation-states/mesh-gateways":
             wan = {name: {"Address": address, "Port": 443} for name, address in addresses.items()}
             self.send_json({name: [{"Service": {"TaggedAddresses": {"wan": wan[name]}}}] for name in addresses})
-        elif url.path.startswith("/v1/agent/connect/ca/leaf/"):
+        elif url.path.startswith(LEAF):
             self.send_json({})
         else:
             self.send_json(answers.get(url.path))
