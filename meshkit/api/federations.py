@@ -15,6 +15,7 @@ from meshkit.base.events import Note, ignore
 from meshkit.base.kubernetes import create_namespace
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.deletions import Deletion
+from meshkit.base.model.exposure import Exposure
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters import clients, deletion_plans
@@ -69,16 +70,11 @@ def federate(  # noqa: PLR0913 - the options of the command
             context, exposed = exposing.add_requests(caller, context, wanted.expose)
             context = preflight.prepare(context)
             observer_installation.check_clusters(context)
-            ending, unwanted_observers, dropped, clusters = call_together(
-                partial(removal.find_unwanted, context),
-                partial(observer_removal.find_unwanted, context),
-                partial(dropped_objects.list_deletions, context),
-                partial(_format_clusters, context),
+            (deletions, ends_exports), clusters = call_together(
+                partial(_find_deletions, context), partial(_format_clusters, context)
             )
-            deletions = [*dropped, *removal.list_deletions(context, ending)]
-            deletions += observer_removal.list_deletions(context, unwanted_observers)
         wider = widenings.find_in_federation(known, context.federation)
-        question = _choose_question(wanted, deletions, is_ambiguous=is_ambiguous, ends_exports=bool(ending))
+        question = _choose_question(wanted, deletions, is_ambiguous=is_ambiguous, ends_exports=ends_exports)
 
         def ask() -> None:
             caller.say(clusters)
@@ -91,13 +87,28 @@ def federate(  # noqa: PLR0913 - the options of the command
             return Result(
                 context.federation, (*deletion_plans.create_steps(deletions), *widenings.create_steps(wider), *planned)
             )
-        tests = AnonymousTests()
-        result = _run(context, shared, tests)
-        changed = [each for each in exposed if each not in wanted.exposures]
-        answers = verification.verify(context, changed)
-        namespaces.raise_skipped(context)
-        tests.report(context)
-        return replace(result, answers=answers)
+        return _run_and_verify(context, shared, [each for each in exposed if each not in wanted.exposures])
+
+
+def _find_deletions(context: Context) -> tuple[list[Deletion], bool]:
+    """Return what the update deletes, and whether it turns off ServiceExports."""
+    ending, unwanted_observers, dropped = call_together(
+        partial(removal.find_unwanted, context),
+        partial(observer_removal.find_unwanted, context),
+        partial(dropped_objects.list_deletions, context),
+    )
+    deletions = [*dropped, *removal.list_deletions(context, ending)]
+    deletions += observer_removal.list_deletions(context, unwanted_observers)
+    return deletions, bool(ending)
+
+
+def _run_and_verify(context: Context, shared: bytes | None, changed: Sequence[Exposure]) -> Result:
+    tests = AnonymousTests()
+    result = _run(context, shared, tests)
+    answers = verification.verify(context, changed)
+    namespaces.raise_skipped(context)
+    tests.report(context)
+    return replace(result, answers=answers)
 
 
 def _choose_question(

@@ -163,7 +163,10 @@ def is_link_faulty(legs: Legs) -> bool:
 
 
 def has_lone_link_failure(legs: Legs) -> bool:
-    """Return whether one crossing connection has failed, which shows no fault yet, and a full NAT can't be why."""
+    """Return whether exactly one connection across the link has failed, and all got a reply.
+
+    One failure is too little evidence of a fault. A missing reply may mean that the NAT has no ports for more tests.
+    """
     across = select(legs, Entry.LINK, Entry.WHOLE_PATH)
     faults = count_faults(across)
     return sum(each.failed for each in across) == 1 and not faults[UNANSWERED] and not faults[SILENT]

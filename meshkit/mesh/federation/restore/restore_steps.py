@@ -28,7 +28,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import releases, workloads
 from meshkit.mesh.federation.restore.request_limit import send_snapshot
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.rotation.replacement import save_final_secrets
+from meshkit.mesh.federation.rotation.replacement import save_secrets_everywhere
 from meshkit.mesh.federation.rotation.tokens import delete_tokens
 from meshkit.mesh.federation.runner import STEPS
 from meshkit.mesh.federation.shared_state import read_secrets
@@ -163,7 +163,7 @@ def _mark_revoked_root(context: Context, primary: Datacenter) -> None:
     revoked = dict(read_secrets(context).revoked_roots)
     if revoked.pop(root, None) is not None:
         due = {**read_secrets(context).due, mesh_ca.TASK: root}
-        save_final_secrets(context, lambda secrets: replace(secrets, due=due, revoked_roots=revoked))
+        save_secrets_everywhere(context, lambda secrets: replace(secrets, due=due, revoked_roots=revoked))
 
 
 def _load_snapshot(context: Context, datacenter: Datacenter, backup: Backup) -> None:

@@ -25,7 +25,7 @@ from meshkit.mesh.federation.components import GATEWAYS
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
 from meshkit.mesh.federation.rotation import mesh_ca
-from meshkit.mesh.federation.rotation.replacement import save_final_secrets, save_secrets
+from meshkit.mesh.federation.rotation.replacement import save_secrets_everywhere, save_secrets
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.mesh.federation.state.unfinished import CA, GOSSIP_KEY, MESH_CA, ORDER, TOKENS
@@ -101,7 +101,7 @@ def _settle(name: str, context: Context) -> None:
     else:
         del due[name]
     former = read_secrets(context).former_members if due else ()
-    save_final_secrets(context, lambda secrets: replace(secrets, due=due, former_members=former))
+    save_secrets_everywhere(context, lambda secrets: replace(secrets, due=due, former_members=former))
 
 
 def find_obstacles(context: Context, names: Collection[str]) -> Mapping[str, str]:

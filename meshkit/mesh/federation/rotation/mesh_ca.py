@@ -24,7 +24,7 @@ from meshkit.mesh.consul.names import probe_service
 from meshkit.mesh.federation.backup.create import STEP as BACKUP
 from meshkit.mesh.federation.certificates import list_certificates
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.rotation.replacement import CHECK, save_final_secrets
+from meshkit.mesh.federation.rotation.replacement import CHECK, save_secrets_everywhere
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.pki import inspect
@@ -145,7 +145,7 @@ def _revoke(context: Context) -> None:
         context.observe(Note(f"Consul's sidecars accept the old root CA until {end:%Y-%m-%d %H:%M} UTC"))
         until = end.timestamp()
     added = dict.fromkeys(sorted(old), until)
-    save_final_secrets(context, lambda secrets: replace(secrets, revoked_roots={**secrets.revoked_roots, **added}))
+    save_secrets_everywhere(context, lambda secrets: replace(secrets, revoked_roots={**secrets.revoked_roots, **added}))
 
 
 def _read_leaf_lifetime(consul: Consul) -> timedelta:

@@ -24,7 +24,7 @@ from meshkit.deploy.rollout import roll_out
 from meshkit.mesh.consul import acl, names
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import workloads
-from meshkit.mesh.federation.rotation.replacement import save_final_secrets
+from meshkit.mesh.federation.rotation.replacement import save_secrets_everywhere
 from meshkit.mesh.federation.rotation.tokens import PERMISSIONS
 from meshkit.mesh.federation.shared_state import read_secrets
 from meshkit.mesh.federation.steps.settings import create_accessor
@@ -68,7 +68,7 @@ def _replace_all(list_derived: ListDerived, context: Context) -> None:
     _replace_logins(context)
     context.observe(Note(REVIEW))
     due = {name: leaked for name, leaked in read_secrets(context).due.items() if name != TASK}
-    save_final_secrets(context, lambda secrets: replace(secrets, due=due))
+    save_secrets_everywhere(context, lambda secrets: replace(secrets, due=due))
 
 
 def _replace_foreign(context: Context, datacenter: Datacenter, list_derived: ListDerived) -> None:

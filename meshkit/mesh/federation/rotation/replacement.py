@@ -81,7 +81,7 @@ class Replacement:
 
         def finish(context: Context) -> None:
             act(context)
-            save_final_secrets(context, lambda secrets: secrets.forget(self.names))
+            save_secrets_everywhere(context, lambda secrets: secrets.forget(self.names))
 
         change = Change("delete", f"old {self.title}")
         return Step("revoke", f"revoked old {self.title}", lambda _: (change,), finish, expected_s=expected_s)
@@ -159,7 +159,7 @@ def save_secrets(context: Context, change: Callable[[FederationSecrets], Federat
     shared_state.publish(context)
 
 
-def save_final_secrets(context: Context, change: Callable[[FederationSecrets], FederationSecrets]) -> None:
+def save_secrets_everywhere(context: Context, change: Callable[[FederationSecrets], FederationSecrets]) -> None:
     """Change the secrets in the secondaries' clusters too, because no later step of the command may update them."""
     context.state.save_secrets(change(read_secrets(context)))
     shared_state.publish_everywhere(context)

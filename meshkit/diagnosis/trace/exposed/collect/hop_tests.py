@@ -65,7 +65,7 @@ DEAD = Crossing(link=2, through=2, back=6)
 """The first round, and the second one after some faults, and after only failures. Other second rounds don't cross."""
 
 UNDECIDED = Crossing(link=10)
-"""An addition to the second round. A link that resets a quarter of all connections hits only one in 1 of 19 traces."""
+"""More connections if only one has failed so far. That happens in 1 of 19 traces if a link resets a quarter of them."""
 
 MAX_THROUGH = 4
 
