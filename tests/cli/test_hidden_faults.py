@@ -89,6 +89,13 @@ def test_withdrawn_proxy_is_warning_with_its_reason(monkeypatch, require_warning
     assert re.search(pattern, f"{problem['text']}; {problem['fix']}")
 
 
+def test_withdrawn_proxy_is_not_blamed_while_its_sibling_fails_too(shop, monkeypatch):
+    add_unready_proxy(monkeypatch, {"withdrawn": "can't reach eks"})
+    shop.status = {"outcomes": {KEY: {"requests": 480, "failed": 253, "unanswered": 0}}}
+    problems = json.loads(shop.run("status -o json", 1).out)["problems"]
+    assert [each["code"] for each in problems] == ["requests_failing", "exposure_not_isolated"]
+
+
 def test_failing_handshakes_are_warning(shop, require_warning):
     shop.status = {"failing_handshakes": ["eks"]}
     assert "aks/web with those in eks" in require_warning("proxies_handshakes_failing")["text"]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from meshkit.base.kubernetes import get_name, get_value
 from meshkit.base.model.problems import Hop, Problem, Problems, Severity
-from meshkit.base.model.thresholds import is_breaking
+from meshkit.base.model.thresholds import is_breaking, is_lossy
 from meshkit.diagnosis.trace.common.evidence import list_manifests
 from meshkit.diagnosis.trace.common.network import LATENCY, LOSS, Link
 from meshkit.diagnosis.trace.engine.cause import Causes, Finding, Rank
@@ -40,6 +40,8 @@ SHARED_CAUSES = Causes[ExposedEvidence]("network")
 def is_effect(evidence: ExposedEvidence, finding: Finding) -> bool:
     """Return whether a finding only shows that a single test has met the located fault."""
     fault = evidence.fault
+    if not fault and finding.code == "proxies_not_ready":
+        return finding.hop == "source sidecar" and _do_siblings_fail_too(evidence)
     if not fault or fault.entry == Entry.APPLICATION:
         return finding.code in EFFECTS and any(
             problem for each in _observe_latency(evidence) for problem in LATENCY.detect(each)
@@ -51,6 +53,13 @@ def is_effect(evidence: ExposedEvidence, finding: Finding) -> bool:
     if finding.code in ("application_refuses", "application_unreachable", "application_closes", "application_protocol"):
         return fault.entry == Entry.SERVING_PROXY
     return finding.code in EFFECTS
+
+
+def _do_siblings_fail_too(evidence: ExposedEvidence) -> bool:
+    """Return whether a calling proxy has withdrawn, although the requests of a ready one fail as well."""
+    source = evidence.source
+    outcomes = (page.get("outcomes", {}).get(evidence.path.key) for page in source.serving.values())
+    return bool(source.withdrawn) and any(is_lossy(each["failed"], each["requests"]) for each in outcomes if each)
 
 
 def _get_fault(evidence: ExposedEvidence, *entries: Entry) -> Fault | None:
