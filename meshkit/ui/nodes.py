@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
-from dataclasses import replace
+from collections.abc import Callable
 
 from meshkit.clusters.cluster import Cluster
 from meshkit.clusters.session import AnySession
 from meshkit.probes.node_control import collector_reader, selection
-from meshkit.probes.nodes import diagnosis, node_report
-from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes import node_report
 from meshkit.probes.nodes.inventory import NODE
 from meshkit.probes.nodes.node_report import NodeReport
-from meshkit.ui import world
 
 READ_PER_S = 20.0
 """Nodes whose results the page reads per second, on average."""
@@ -41,14 +38,3 @@ class NodeReader:
                 self._last = NodeReport(NODE, {self._cluster.name: tuple(nodes)})
                 self._due = self._now() + self._list_s
         return self._last
-
-
-def get_report(clusters: Mapping[str, world.Cluster], name: str) -> NodeReport | None:
-    """Return a cluster's report, in which faults name their possible causes in other clusters."""
-    own = clusters[name].nodes.value
-    return replace(own, faults=tuple(diagnosis.add_causes(_list_faults(clusters)))) if own else None
-
-
-def _list_faults(clusters: Mapping[str, world.Cluster]) -> list[Fault]:
-    parts = (cluster.nodes for cluster in clusters.values())
-    return [fault for part in parts if part.value and not part.error for fault in part.value.faults]

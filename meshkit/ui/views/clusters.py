@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from meshkit.base.model.federation_state import CertificateState, DatacenterState, ServerState
 from meshkit.base.platforms.catalog import get_platform
 from meshkit.diagnosis.health.paths import Path
 from meshkit.mesh.consul.names import SERVER_CERT
+from meshkit.probes.nodes import diagnosis
+from meshkit.probes.nodes.fault import Fault
+from meshkit.probes.nodes.node_report import NodeReport
 from meshkit.report.formatting import NOTHING, count, format_duration, format_period
 from meshkit.report.html.components import bar, scroll, section, sign, table
 from meshkit.report.html.markup import Content, Markup, tag
 from meshkit.report.html.nodes import create_cluster
 from meshkit.report.html.scale import format_date
-from meshkit.ui import nodes
 from meshkit.ui.overview import WORST_FIRST, Overview
 from meshkit.ui.views.matrix import SIGNS
 from meshkit.ui.views.parts import action, clock, fix, heading, problem_list, view
@@ -67,7 +70,7 @@ def cluster(seen: Overview, name: str) -> Markup:
 def _nodes(seen: Overview, name: str) -> Content:
     """Return the faults, zones and nodes of a cluster, and why they have no current results."""
     part = seen.clusters[name].nodes
-    report = nodes.get_report(seen.clusters, name)
+    report = _get_node_report(seen.clusters, name)
     notice = None
     if part.error:
         age = f" This is the state as of {clock(part.at)}." if report else ""
@@ -77,6 +80,17 @@ def _nodes(seen: Overview, name: str) -> Content:
         text = "There are no results from the nodes. To probe from every node, run:"
         notice = tag("div", tag("p", text), command, class_="card notice")
     return create_cluster(report, name, notice) if report else notice
+
+
+def _get_node_report(clusters: Mapping[str, Cluster], name: str) -> NodeReport | None:
+    """Return a cluster's report, in which faults name their possible causes in other clusters."""
+    own = clusters[name].nodes.value
+    return replace(own, faults=tuple(diagnosis.add_causes(_list_faults(clusters)))) if own else None
+
+
+def _list_faults(clusters: Mapping[str, Cluster]) -> list[Fault]:
+    parts = (cluster.nodes for cluster in clusters.values())
+    return [fault for part in parts if part.value and not part.error for fault in part.value.faults]
 
 
 def _get_columns(seen: Overview) -> Sequence[str]:
