@@ -22,7 +22,7 @@ from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
 from meshkit.diagnosis.capture.pod import wire
 from meshkit.diagnosis.capture.session import CaptureSession
 from meshkit.lab.waiting import wait_until
-from meshkit.report import capture as report
+from meshkit.report import capture_output
 
 NAMES = ("mkicmp-source", "mkicmp-router", "mkicmp-target")
 PORT = 8443
@@ -109,7 +109,7 @@ def record(network: Row, folder: Path) -> dict[str, Any]:
             if has_last_connection(session.result()):
                 break
         wait_until(lambda: has_last_connection(read_file(folder / "tcpdump")), 30, "tcpdump to write all packets")
-    return report.as_json(session.result())
+    return capture_output.as_json(session.result())
 
 
 def has_last_connection(result: Any) -> bool:

@@ -12,8 +12,8 @@ from contrast import CONTRAST, MIN_CONTRAST
 
 from meshkit.lab.waiting import wait_until
 from meshkit.probes.evaluation.layers import MESH
-from meshkit.report.html.matrix import describe
-from meshkit.report.html.scale import format_milliseconds
+from meshkit.report.html.latency_charts import format_milliseconds
+from meshkit.report.html.probe_page import describe_summary
 from report.html.pages import DIAGNOSES, HOSTILE, REPORTS, create_pages
 from report.probe_reports import NAMES
 
@@ -144,7 +144,7 @@ def test_trace_shows_all_hops(chromium: Browser, files: dict[str, Path], name: s
 def test_matrix_shows_every_series(chromium: Browser, files: dict[str, Path], name: str) -> None:
     chromium.show(files[f"probes-{name}"])
     expected = {
-        describe(summary): "✘" if summary.is_down else format_milliseconds(summary.median_s)
+        describe_summary(summary): "✘" if summary.is_down else format_milliseconds(summary.median_s)
         for summary in REPORTS[name].summaries.values()
     }
     assert dict(chromium.run(CELLS)) == expected

@@ -37,7 +37,7 @@ from meshkit.mesh.federation.charts.official import chart_versions
 from meshkit.mesh.federation.mesh_yaml import schema
 from meshkit.mesh.federation.mesh_yaml.template import template
 from meshkit.probes.specs import probe_fields, probe_schema
-from meshkit.report.trace import as_text
+from meshkit.report.trace_output import as_text
 
 ROOT = Path(__file__).parent.parent
 UPDATE = "MESHKIT_UPDATE_GOLDEN"

@@ -25,7 +25,7 @@ from meshkit.lab.topology import Cluster
 from meshkit.lab.waiting import wait_until
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation.context import Context
-from meshkit.report import trace as report
+from meshkit.report import trace_output
 
 SETTLED_S = 60.0
 ANSWERED_S = 2.0
@@ -63,7 +63,7 @@ class World:
     def trace(self, *, by_name: bool = False) -> dict[str, Any]:
         """Trace the path in this process, and return the result as JSON."""
         ends = (ServiceRef(w.datacenter, w.name) for w in (self.source, self.destination))
-        return report.as_json(conclude(self.context, Trace(self.context, ServicePath(*ends), by_name=by_name)()))
+        return trace_output.as_json(conclude(self.context, Trace(self.context, ServicePath(*ends), by_name=by_name)()))
 
     def command(self, *arguments: str) -> dict[str, Any]:
         """Run ``meshkit trace`` and return its JSON with the exit code."""

@@ -18,9 +18,8 @@ from ui.page import SHIFTS, is_down, press_until, show, until
 
 from meshkit.base.errors import MeshkitError
 from meshkit.cli.ui import _open_browser
-from meshkit.ui.guard import Guard
-from meshkit.ui.pages import ClusterPages, LivePages
-from meshkit.ui.server import PageServer
+from meshkit.ui.live_pages import ClusterPages, LivePages
+from meshkit.ui.live_server import Guard, PageServer
 from meshkit.ui.world import World
 from ui.release_worlds import set_rollout
 from ui.worlds import Clock, FakeActions, FakeWatcher, create_results, create_world, name_datacenters
@@ -73,8 +72,8 @@ Broken paths also have a sign, a border and stripes.
 @pytest.fixture(autouse=True)
 def disable_cache(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the server create an overview for each request. With a fake clock, a cached one would never expire."""
-    monkeypatch.setattr("meshkit.ui.pages.MIN_AGE_S", 0)
-    monkeypatch.setattr("meshkit.ui.pages.SHARE", 0)
+    monkeypatch.setattr("meshkit.ui.live_pages.MIN_AGE_S", 0)
+    monkeypatch.setattr("meshkit.ui.live_pages.SHARE", 0)
 
 
 @contextmanager

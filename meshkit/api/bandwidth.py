@@ -27,7 +27,7 @@ from meshkit.probes.control.agent_names import AGENT_CONTAINER
 from meshkit.probes.plain import agents, routes
 from meshkit.probes.plain.settings import RUN_NAMESPACE, AgentSettings
 from meshkit.probes.plain.temporary_agents import TemporaryAgents
-from meshkit.report.bandwidth import describe_plan
+from meshkit.report.bandwidth_output import describe_plan
 from meshkit.services.expose import prices
 
 

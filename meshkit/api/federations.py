@@ -35,7 +35,7 @@ from meshkit.mesh.federation.runner import STEPS
 from meshkit.mesh.federation.steps import trust
 from meshkit.mesh.federation.upgrade.plan import keep_release_series
 from meshkit.probes.control import regions
-from meshkit.report import formatting, plan
+from meshkit.report import formatting, plan_output
 from meshkit.services.exports import preflight, removal, workloads
 from meshkit.services.expose import namespaces, proxy_config, proxy_objects, verification
 from meshkit.services.observer import installation as observer_installation
@@ -149,7 +149,7 @@ def _format_clusters(context: Context) -> str:
             return regions.detect_region(context, dc), server
         return "", server
 
-    return formatting.table(*plan.clusters_as_table(context.federation, context.each(find_place)))
+    return formatting.table(*plan_output.clusters_as_table(context.federation, context.each(find_place)))
 
 
 def _run(context: Context, shared: bytes | None, tests: AnonymousTests) -> Result:

@@ -24,7 +24,7 @@ from meshkit.provision.clouds import CLOUDS
 from meshkit.provision.inventory import Inventory, list_federations
 from meshkit.provision.lab_provider import LabProvider
 from meshkit.provision.provisioner import Provisioner
-from meshkit.report.clusters import sum_cost
+from meshkit.report.provision_output import sum_cost
 
 
 @dataclass(frozen=True)

@@ -28,7 +28,7 @@ from meshkit.deploy.run import Run
 from meshkit.deploy.site import Site
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.mesh.federation.caller import Caller
-from meshkit.report import deployments as report
+from meshkit.report import release_output
 
 
 @dataclass(frozen=True)
@@ -310,6 +310,6 @@ def _describe(
 
 
 def _confirm(caller: Caller, session: Session[PlainCluster], result: Rollout, question: str) -> None:
-    caller.say(report.format_plan(result, limit=report.MAX_LINES))
+    caller.say(release_output.format_plan(result, limit=release_output.MAX_LINES))
     caller.confirm(question)
     session.approvals.add(result.deletions)

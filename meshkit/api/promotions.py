@@ -30,7 +30,7 @@ from meshkit.mesh.federation.rotation import catalog
 from meshkit.mesh.federation.rotation.replacement import CHECK
 from meshkit.mesh.federation.state import unfinished
 from meshkit.mesh.federation.state.state_directory import State
-from meshkit.report import plan
+from meshkit.report import plan_output
 from meshkit.services.expose import exposures, namespaces
 
 COMMAND = "promote"
@@ -119,7 +119,7 @@ def _promote(caller: Caller, context: Context, course: Course, *, dry_run: bool)
     caller.observe(Note(UNSUPPORTED))
     if dry_run:
         return Result(after.federation, planned, datacenters=(promotion.new,))
-    caller.say(plan.as_text(after.federation, [(step.name, step.changes) for step in planned]))
+    caller.say(plan_output.as_text(after.federation, [(step.name, step.changes) for step in planned]))
     caller.confirm(_create_question(course))
     with _report_unfinished(context):
         results = _run(after, course, first_steps, takeover)

@@ -16,7 +16,7 @@ from meshkit.deploy.target import Plan
 from meshkit.deploy.traffic_control import TrafficControl
 from meshkit.deploy.waves import Waves
 from meshkit.mesh.federation.caller import Caller
-from meshkit.report import deployments as report
+from meshkit.report import release_output
 
 
 @dataclass(frozen=True)
@@ -111,4 +111,4 @@ class ReleaseSequence:
         return replace(step.shown, clusters=tuple(clusters))
 
     def _show(self, plans: Sequence[Rollout]) -> None:
-        self.caller.say("\n\n".join(report.format_plan(each, limit=report.MAX_LINES) for each in plans))
+        self.caller.say("\n\n".join(release_output.format_plan(each, limit=release_output.MAX_LINES) for each in plans))

@@ -18,7 +18,7 @@ from meshkit.mesh.federation import lock, runner
 from meshkit.mesh.federation.caller import Confirm
 from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
-from meshkit.report.plan import describe_change
+from meshkit.report.plan_output import describe_change
 from meshkit.services.exports import reader, removal
 from meshkit.services.expose import exposures, leftover_services, proxies, proxy_index
 from meshkit.services.expose.proxy_config import find_places

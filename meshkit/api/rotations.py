@@ -19,7 +19,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.removal import teardown
 from meshkit.mesh.federation.rotation import ca, catalog, certificates, due, mesh_ca, other_tokens, tokens
 from meshkit.mesh.federation.state import unfinished
-from meshkit.report import upgrade as report
+from meshkit.report import upgrade_output
 from meshkit.services.expose import credentials, namespaces, root_renewal
 from meshkit.services.expose.planning.configs import get_identity
 from meshkit.services.expose.proxy_config import find_places
@@ -155,7 +155,7 @@ def rotate(  # noqa: PLR0913 - the options of the command
     if dry_run:
         return Result(context.federation, runner.run_dry(context, steps))
     if _includes_other_tokens(context, names):
-        caller.say("\n".join(report.describe_rotations(plan_other_tokens(context))))
+        caller.say("\n".join(upgrade_output.describe_rotations(plan_other_tokens(context))))
     caller.confirm(f"replace {', '.join(names)} in federation {context.federation.name}?")
     # Without the primary, which has the lease, certificates of the other datacenters can still be renewed.
     with lock.held(

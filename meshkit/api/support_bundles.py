@@ -8,8 +8,7 @@ from meshkit.base.events import Message
 from meshkit.diagnosis.support import gather
 from meshkit.diagnosis.support.document import File
 from meshkit.mesh.federation.context import Context
-from meshkit.report.html.support import create_index
-from meshkit.report.support import create_reports
+from meshkit.report.support_output import create_index, create_reports
 
 
 def write(context: Context, since_s: float, file: Path | None) -> Path:

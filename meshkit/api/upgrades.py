@@ -22,7 +22,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.mesh.federation.install import dropped_objects, upgrade_target
 from meshkit.mesh.federation.mesh_yaml import consul_chart
 from meshkit.mesh.federation.upgrade import datacenter_upgrades, plan
-from meshkit.report import upgrade as report
+from meshkit.report import upgrade_output
 
 ROTATIONS = "rotations"
 """The name of the result's step that lists the replaced secrets."""
@@ -44,7 +44,7 @@ def upgrade(caller: Caller, context: Context, target: UpgradeTarget, *, force: b
 
     def ask() -> None:
         if (changes or deletions or rotations) and not dry_run:
-            caller.say("\n".join(report.as_text(context.federation, moves, rotations)))
+            caller.say("\n".join(upgrade_output.as_text(context.federation, moves, rotations)))
             more = ", and replace these secrets" if rotations else ""
             caller.confirm(f"upgrade federation {context.federation.name} to Consul {target.consul}{more}?")
 

@@ -11,7 +11,7 @@ from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.provision.clouds import LAB
 from meshkit.provision.records import Plan, Record
-from meshkit.report.plan import describe_change
+from meshkit.report.plan_output import describe_change
 from meshkit.services.expose.planning.sites import SYSTEM_NAMESPACES
 
 STEP = "widens access"

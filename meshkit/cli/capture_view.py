@@ -18,14 +18,14 @@ from meshkit.diagnosis.capture.session import Result
 
 def show(result: Result, form: str, *, connections: bool) -> None:
     """Print the result of a capture as tables or as JSON."""
-    from meshkit.report import capture as report
+    from meshkit.report import capture_output
 
     if form == "json":
-        console.print_json(add_old_fields("capture", report.as_json(result)))
+        console.print_json(add_old_fields("capture", capture_output.as_json(result)))
         return
-    for table in report.as_tables(result, connections=connections):
+    for table in capture_output.as_tables(result, connections=connections):
         console.print_table(*table)
-    for line in report.remarks(result):
+    for line in capture_output.remarks(result):
         typer.echo(line)
 
 
@@ -59,7 +59,7 @@ class View:
         if sys.stderr.isatty():
             self._draw(result, lasted_s)
         else:
-            from meshkit.report.capture import describe_progress
+            from meshkit.report.capture_output import describe_progress
 
             self._observe(Progress(TASK, describe_progress(result, lasted_s), self._scope))
 
@@ -67,7 +67,7 @@ class View:
         from rich.console import Console
         from rich.live import Live
 
-        from meshkit.report.capture import live as view
+        from meshkit.report.capture_output import live as view
 
         shown = view(result, lasted_s)
         if self._screen is None:

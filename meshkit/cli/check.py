@@ -106,17 +106,18 @@ def _check_options(clusters: Clusters, test: ConnectivityOptions, output: str, *
 
 
 def _test_connectivity(clusters: Clusters, test: ConnectivityOptions, output: str) -> None:
-    from meshkit.report import checks
-    from meshkit.report import connectivity as report
+    from meshkit.report import check_output, connectivity_output
 
     mesh = clusters.mesh(yes=test.yes, timeout=test.timeout)
     found = mesh.check_connectivity(*test.datacenters, file=test.file or ".", dry_run=test.dry_run)
     if output == "json":
-        console.print_json(report.as_json(found))
+        console.print_json(connectivity_output.as_json(found))
     elif output == "junit":
-        console.print_text(checks.as_junit(report.as_checks(found)))
+        console.print_text(check_output.as_junit(connectivity_output.as_checks(found)))
     else:
-        console.print_text(report.plan_as_text(found) if test.dry_run else report.as_text(found))
+        console.print_text(
+            connectivity_output.plan_as_text(found) if test.dry_run else connectivity_output.as_text(found)
+        )
     if not test.dry_run:
         failed = {each.code for each in found.steps if each.verdict == "fail"}
         exit_codes.exit_unless_healthy(
@@ -127,22 +128,22 @@ def _test_connectivity(clusters: Clusters, test: ConnectivityOptions, output: st
 
 
 def _show_checks(results: Sequence[CheckResult], output: str) -> None:
-    from meshkit.report import checks as report
+    from meshkit.report import check_output
 
     if output == "json":
-        console.print_json(report.as_json(results))
+        console.print_json(check_output.as_json(results))
     else:
-        console.print_text(report.as_junit(results) if output == "junit" else report.as_text(results))
+        console.print_text(check_output.as_junit(results) if output == "junit" else check_output.as_text(results))
     exit_codes.exit_unless_passed(results)
 
 
 def _show_deep(found: DoctorReport, output: str) -> None:
-    from meshkit.report import doctor as report
+    from meshkit.report import trace_output
 
     if output == "json":
-        console.print_json(add_old_fields("check --deep", report.as_json(found)))
+        console.print_json(add_old_fields("check --deep", trace_output.issues_as_json(found)))
     else:
-        console.print_text(report.as_text(found))
+        console.print_text(trace_output.issues_as_text(found))
     exit_codes.exit_unless_healthy(
         has_failed=bool(found.errors),
         is_unreachable=any(issue.code in exit_codes.UNREACHABLE for issue in found.issues),

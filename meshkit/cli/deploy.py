@@ -12,7 +12,7 @@ import typer
 from meshkit.cli import completion, console, terminal
 from meshkit.cli.command import App, DefaultGroup
 from meshkit.cli.options import ExecutionOptions, Output, SkipUnreachable, Tags
-from meshkit.report import deployments as report
+from meshkit.report import release_output
 
 if TYPE_CHECKING:
     from meshkit import Rollout
@@ -176,9 +176,9 @@ def status(name: AnyName = "", *, clusters: ClusterOptions, output: Output = "ta
     if output == "json":
         console.print_json([asdict(each) for each in found])
     else:
-        console.print_text(report.format_status(found) if found else report.NO_RELEASE)
+        console.print_text(release_output.format_status(found) if found else release_output.NO_RELEASE)
     if unhealthy := [each for each in found if not each.healthy]:
-        console.print_hint(report.suggest_fix(unhealthy, clusters.choose(name).options))
+        console.print_hint(release_output.suggest_fix(unhealthy, clusters.choose(name).options))
         raise typer.Exit(min(each.exit_code for each in unhealthy))
 
 
@@ -195,7 +195,7 @@ def history(name: AnyName = "", *, clusters: ClusterOptions, output: Output = "t
     if output == "json":
         console.print_json([asdict(each) for each in found])
     else:
-        typer.echo(report.format_history(found) if found else report.NO_RELEASE)
+        typer.echo(release_output.format_history(found) if found else release_output.NO_RELEASE)
 
 
 @app.command()
@@ -259,6 +259,6 @@ def _print(found: Sequence[Rollout], execution: ExecutionOptions) -> None:
         console.print_json([asdict(each) for each in found])
     else:
         typer.echo(
-            "\n".join(map(report.format_plan if execution.dry_run else report.format_result, found))
-            or report.NO_RELEASE
+            "\n".join(map(release_output.format_plan if execution.dry_run else release_output.format_result, found))
+            or release_output.NO_RELEASE
         )

@@ -41,12 +41,12 @@ def discover(
       kubectl label namespace kube-system env=prod     # add a tag
       KUBECONFIG=~/.kube/aks:~/.kube/eks meshkit discover
     """
-    from meshkit.report import inventory as report
+    from meshkit.report import discovery_output
 
     found = terminal.TerminalFleet().discover(tags=tag or (), namespace=namespace, timeout=timeout)
     if output == "json":
-        console.print_json(report.as_json(found))
+        console.print_json(discovery_output.as_json(found))
         return
-    console.print_table(*report.as_table(found))
-    for line in report.remarks(found):
+    console.print_table(*discovery_output.as_table(found))
+    for line in discovery_output.remarks(found):
         typer.echo(line)

@@ -183,12 +183,12 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
     Example: meshkit expose list --output json
     """
     from meshkit.diagnosis.health import exposure_list
-    from meshkit.report import status
+    from meshkit.report import status_output
 
     found = federation.mesh().exposures()
     if output == "json":
         console.print_json(
-            [asdict(each) | {"problems": list(map(status.problem_as_json, each.problems))} for each in found]
+            [asdict(each) | {"problems": list(map(status_output.problem_as_json, each.problems))} for each in found]
         )
     elif not found:
         typer.echo("no Service is exposed")
@@ -197,7 +197,7 @@ def list_all(*, federation: ExistingFederation, output: Output = "table") -> Non
         rows = [_create_row(each, is_ambiguous=names.count(each.hostname) > 1) for each in found]
         console.print_table(("name", "service", "ports", "from", "to", "traffic", "isolation"), rows)
         if problems := exposure_list.select([problem for each in found for problem in each.problems]):
-            console.print_text("\n".join(status.describe_problems(problems)))
+            console.print_text("\n".join(status_output.describe_problems(problems)))
 
 
 def _create_row(exposed: ExposedService, *, is_ambiguous: bool) -> tuple[str, ...]:

@@ -151,15 +151,19 @@ def _join(
 
 def _adopt(clusters: Sequence[str], settings: FederationSettings, execution: ExecutionOptions) -> None:
     from meshkit.api import adoption
-    from meshkit.report import adopt as report
+    from meshkit.report import plan_output
 
     def show(found: Comparison) -> None:
         if execution.output == "json" and (execution.dry_run or found.problems):
-            console.print_json(report.as_json(found.contexts, found.facts, found.problems, found.consequences))
+            console.print_json(
+                plan_output.comparison_as_json(found.contexts, found.facts, found.problems, found.consequences)
+            )
             return
-        typer.echo(formatting.table(*report.as_table(found.contexts, found.facts)), err=not execution.dry_run)
+        typer.echo(
+            formatting.table(*plan_output.comparison_as_table(found.contexts, found.facts)), err=not execution.dry_run
+        )
         if found.federation:
-            for line in report.as_text(found.federation, found.consequences):
+            for line in plan_output.comparison_as_text(found.federation, found.consequences):
                 typer.echo(line, err=not execution.dry_run)
 
     name = settings.federation or DEFAULT_FEDERATION
@@ -172,19 +176,19 @@ def _adopt(clusters: Sequence[str], settings: FederationSettings, execution: Exe
 
 def print_plan(result: Result, output: str) -> None:
     """Print the result of a dry run."""
-    from meshkit.report import plan
+    from meshkit.report import plan_output
 
     steps = [(step.name, step.changes) for step in result.steps]
     if output == "json":
-        console.print_json(plan.as_json(result.desired, steps))
+        console.print_json(plan_output.as_json(result.desired, steps))
     else:
-        typer.echo(plan.as_text(result.desired, steps))
+        typer.echo(plan_output.as_text(result.desired, steps))
 
 
 def _print_result(result: Result, output: str) -> None:
-    from meshkit.report import plan
+    from meshkit.report import plan_output
 
     if output == "json":
-        console.print_json(plan.result_as_json(result.desired, result.steps, result.gateways, result.deadline))
+        console.print_json(plan_output.result_as_json(result.desired, result.steps, result.gateways, result.deadline))
     else:
-        typer.echo(plan.result_as_text(result.desired, result.steps, result.gateways, result.deadline))
+        typer.echo(plan_output.result_as_text(result.desired, result.steps, result.gateways, result.deadline))

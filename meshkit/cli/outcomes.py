@@ -24,10 +24,10 @@ def print_outcome(options: ChangeOptions, text: str, *, changed: bool, **fields:
 
 def print_changes(options: ChangeOptions, text: str, result: Result) -> None:
     """Print the outcome of a command that has a plan. In a dry run, the plan replaces the text."""
-    from meshkit.report import plan
+    from meshkit.report import plan_output
 
     if options.dry_run:
-        text = plan.as_text(result.desired, [(step.name, step.changes) for step in result.steps])
+        text = plan_output.as_text(result.desired, [(step.name, step.changes) for step in result.steps])
     print_outcome(
         options,
         text,

@@ -65,13 +65,13 @@ def status(*, clusters: Clusters, output: Output = "table") -> None:
       meshkit status --context aks --context eks     # without the federation's state directory
       meshkit status --context prod --no-mesh        # scheduled probes in a cluster without a federation
     """
-    from meshkit.report import status as report
+    from meshkit.report import status_output
 
     state = clusters.read_status()
     if output == "json":
-        console.print_json(report.as_json(state))
+        console.print_json(status_output.as_json(state))
     else:
-        for table in report.as_tables(state):
+        for table in status_output.as_tables(state):
             console.print_table(*table)
-        console.print_text("\n".join(report.remarks(state)))
+        console.print_text("\n".join(status_output.remarks(state)))
     exit_codes.exit_unless_passed(state.checks)

@@ -211,12 +211,12 @@ def _confirm(question: str, *, yes: bool) -> None:
 
 
 def _print(diagnosis: Diagnosis, output: str) -> None:
-    from meshkit.report import trace as report
-    from meshkit.report.html.trace import as_html
+    from meshkit.report import trace_output
+    from meshkit.report.html.trace_page import as_html
 
     if output == "json":
-        console.print_json(add_old_fields("trace", report.as_json(diagnosis)))
+        console.print_json(add_old_fields("trace", trace_output.as_json(diagnosis)))
     elif output == "html":
         typer.echo(as_html(diagnosis))
     else:
-        console.print_text(report.as_text(diagnosis, verbose=console.settings.verbose))
+        console.print_text(trace_output.as_text(diagnosis, verbose=console.settings.verbose))

@@ -92,13 +92,13 @@ def _list_requests(
 
 
 def _print_traffic(found: TrafficReport, service: str, prices: Sequence[str], output: str) -> None:
-    from meshkit.report import traffic as report
+    from meshkit.report import traffic_output
 
     if output == "json":
-        console.print_json(report.as_json(found))
+        console.print_json(traffic_output.as_json(found))
     elif found.flows:
-        console.print_table(*report.as_table(found))
-        console.print_text("\n".join(["", *report.describe_resets(found), report.describe_cost(found)]))
+        console.print_table(*traffic_output.as_table(found))
+        console.print_text("\n".join(["", *traffic_output.describe_resets(found), traffic_output.describe_cost(found)]))
         if found.unpriced:
             options = [*prices, *(f"{name}=0.09" for name in found.unpriced)]
             console.say(hints.complete(f"set US dollars per GiB: meshkit traffic --price {' --price '.join(options)}"))

@@ -7,7 +7,7 @@ import shutil
 from collections.abc import Sequence
 
 from meshkit.cli import console
-from meshkit.report import traffic_requests as report
+from meshkit.report import request_output
 from meshkit.services.expose.requests.listing import RequestReport
 from meshkit.services.expose.requests.model import RecordedRequest
 
@@ -29,13 +29,13 @@ class RequestPrinter:
 
     def print_report(self, found: RequestReport) -> None:
         """Print what the requests share, and then the newest ones."""
-        requests = report.list_requests(found)
+        requests = request_output.list_requests(found)
         omitted = self._count_omitted(len(requests))
         if self._as_json:
-            document = report.as_json(found)
+            document = request_output.as_json(found)
             console.print_json(document | {"requests": document["requests"][omitted:]})
         else:
-            console.print_text("\n".join(report.describe(found)))
+            console.print_text("\n".join(request_output.describe(found)))
             self._print_requests(requests[omitted:])
             if omitted:
                 console.say(f"\nto list all {len(requests)} recorded requests, add --tail {len(requests)}")
@@ -43,12 +43,12 @@ class RequestPrinter:
 
     def print_update(self, found: RequestReport) -> None:
         """Print the new requests, and a Service's summary whenever its most telling trait changes."""
-        requests = report.list_requests(found)
+        requests = request_output.list_requests(found)
         if self._is_first:
             requests = requests[self._count_omitted(len(requests)) :]
         if self._as_json:
             for each in requests:
-                console.print_text(json.dumps(report.request_as_json(*each)))
+                console.print_text(json.dumps(request_output.request_as_json(*each)))
         else:
             self._print_summaries(found)
             self._print_requests(requests)
@@ -67,21 +67,23 @@ class RequestPrinter:
             if has_changed:
                 self._traits[each.service] = traits
             if has_changed or (self._is_first and len(found.services) == 1):
-                console.print_text(report.describe_service(each, found.since_s))
+                console.print_text(request_output.describe_service(each, found.since_s))
         if self._is_first and not found.services:
-            console.print_text("\n".join(report.describe(found)))
+            console.print_text("\n".join(request_output.describe(found)))
 
     def _print_requests(self, requests: Sequence[tuple[str, RecordedRequest]]) -> None:
         if requests and not self._has_heading:
-            console.print_text(f"\n{report.HEADING}")
+            console.print_text(f"\n{request_output.HEADING}")
             self._has_heading = True
         width = shutil.get_terminal_size((120, 24)).columns
         for service, request in requests:
-            console.print_text(report.format_request(service, request, width, with_hops=console.settings.verbose))
+            console.print_text(
+                request_output.format_request(service, request, width, with_hops=console.settings.verbose)
+            )
 
     def _print_missing(self, found: RequestReport) -> None:
         if found.missing.keys() != self._missing:
-            console.say("\n".join(report.describe_missing(found)) or "all proxies can be read again")
+            console.say("\n".join(request_output.describe_missing(found)) or "all proxies can be read again")
             for hint in found.hints:
                 console.print_hint(hint)
         self._missing = set(found.missing)

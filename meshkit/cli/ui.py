@@ -21,8 +21,8 @@ from meshkit.cli.any_clusters import AnyClusters
 from meshkit.cli.command import App
 
 if TYPE_CHECKING:
-    from meshkit.ui.pages import ClusterPages
-    from meshkit.ui.watch import ClusterWatcher
+    from meshkit.ui.live_pages import ClusterPages
+    from meshkit.ui.watchers import ClusterWatcher
 
 app = App()
 
@@ -58,8 +58,7 @@ def ui(
       meshkit ui --tag env=prod            # any clusters, without a federation
       meshkit ui --no-open --port 8080     # for an SSH tunnel: ssh -L 8080:localhost:8080 HOST
     """
-    from meshkit.ui.guard import Guard
-    from meshkit.ui.server import PageServer
+    from meshkit.ui.live_server import Guard, PageServer
 
     with ExitStack() as stack:
         pages, watcher = _create_pages(clusters, stack, allow_changes=allow_changes)
@@ -82,17 +81,17 @@ def _create_pages(
 ) -> tuple[ClusterPages, ClusterWatcher]:
     """Return the pages of a federation or of plain clusters, and their watcher. ``stack`` closes the connections."""
     from meshkit.mesh.federation import connections
-    from meshkit.ui import plain
-    from meshkit.ui.actions import Actions
-    from meshkit.ui.pages import LivePages
-    from meshkit.ui.watch import Watcher
+    from meshkit.ui import live_pages
+    from meshkit.ui.background_jobs import Actions
+    from meshkit.ui.live_pages import LivePages
+    from meshkit.ui.watchers import Watcher
     from meshkit.ui.world import World
 
     if choice := clusters.find_plain(partial=True):
         if allow_changes:
             raise UsageError("--allow-changes needs a federation, which has intentions", hint="remove --allow-changes")
         with terminal.attend(timeout=TIMEOUT_S) as caller:
-            return plain.create_pages(choice.connect_to_agents(caller), choice.options)
+            return live_pages.create_plain_pages(choice.connect_to_agents(caller), choice.options)
     with terminal.attend() as caller:
         found, state = clusters.choice.find_for_reading(caller, partial=True)
     context = stack.enter_context(connections.connect_permanently(found, state, TIMEOUT_S))

@@ -65,7 +65,7 @@ def up(
       meshkit up -f mesh.yaml --allow-delete eks   # after a change of its region
     """
     from meshkit.api import provisioning
-    from meshkit.report import clusters
+    from meshkit.report import provision_output
 
     options = provisioning.Options(allow_delete or (), clusters_only, force, execution.dry_run, skip_quota_check)
     with terminal.attend(yes=execution.yes, timeout=execution.timeout, passphrase_file=ca_passphrase_file) as caller:
@@ -75,7 +75,7 @@ def up(
         if each.action != "delete":
             outbound = "".join(f", outbound address {address}" for address in each.outbound_addresses)
             lines.append(f"  context {each.datacenter}: {each.cloud} cluster {each.name}{outbound}")
-    lines += [*(f"  verified: {line}" for line in result.verified), clusters.format_cost(result.clusters)]
+    lines += [*(f"  verified: {line}" for line in result.verified), provision_output.format_cost(result.clusters)]
     lines.append("" if clusters_only else hints.complete("next: meshkit status; meshkit ui"))
     lines.append(hints.complete(f"to delete everything: meshkit down -f {shlex.quote(file)}"))
     print_result(result, execution, "\n".join(filter(None, lines)))
@@ -83,12 +83,12 @@ def up(
 
 def print_result(result: ProvisionResult, execution: ExecutionOptions, summary: str) -> None:
     """Print JSON, the plan of a dry run, or else the summary."""
-    from meshkit.report import clusters
+    from meshkit.report import provision_output
 
     if execution.output == "json":
         console.print_json({**asdict(result), "usd_per_hour": result.usd_per_hour})
     elif execution.dry_run:
-        plan = clusters.as_text(result.clusters, result.deletions, result.changes, with_new_resources=True)
+        plan = provision_output.as_text(result.clusters, result.deletions, result.changes, with_new_resources=True)
         typer.echo(plan or "nothing to change")
     else:
         typer.echo(summary)

@@ -1,6 +1,8 @@
 """Store the latest data from all clusters, with the age of each part.
 
-A part that can't be read keeps its last value and gets an error, so that the page can mark old data.
+The watchers' threads write to a ``World``, and requests read snapshots of it, so no request waits for a cluster.
+Each change increments a version, for which requests can wait. A part that can't be read keeps its last value and
+gets an error, so that the page can mark old data. Of the last day's results, only a median and a chart are kept.
 """
 
 from __future__ import annotations
@@ -18,11 +20,33 @@ from meshkit.base.model.federation_state import DatacenterState
 from meshkit.deploy.release_status import Sighting
 from meshkit.diagnosis.health.paths import AgentResults
 from meshkit.diagnosis.trace.exposed.summary import ExposureSummary
+from meshkit.probes.evaluation.summary import Summary, merge_summaries
 from meshkit.probes.nodes.node_report import NodeReport
+from meshkit.probes.outages.outage import Outage
 from meshkit.probes.outages.records import Records
 from meshkit.probes.series import Series
-from meshkit.ui.history import History
-from meshkit.ui.traffic import ClusterTraffic
+from meshkit.report.html.latency_charts import draw_spark
+from meshkit.report.html.markup import Markup
+from meshkit.ui.cluster_readers import ClusterTraffic
+
+DAY_S = 86_400.0
+CHART_POINTS = 24
+
+
+@dataclass(frozen=True)
+class History:
+    """The results of a path on one layer in the last day: their median latency and a chart."""
+
+    median_s: float | None
+    chart: Markup | None = None
+
+    @classmethod
+    def create(cls, windows: Sequence[Summary], outages: Sequence[Outage] = ()) -> History:
+        """Create a history from the windows and the outages of one series."""
+        merged = next(iter(merge_summaries(windows).values()))
+        end = windows[-1].begin + windows[-1].width_s
+        return cls(merged.median_s, draw_spark(windows, (end - DAY_S, end), CHART_POINTS, outages))
+
 
 T = TypeVar("T")
 FRESH_INTERVALS = 3

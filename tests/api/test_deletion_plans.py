@@ -27,7 +27,7 @@ from meshkit.mesh.federation.probe_targets import mesh_schedules
 from meshkit.mesh.federation.rotation import catalog
 from meshkit.mesh.federation.state.secrets import GOSSIP
 from meshkit.probes.probe_spec import ProbeSpec, ScheduleSpec
-from meshkit.report import status
+from meshkit.report import status_output
 
 CALLER = Caller(ignore, lambda _: None, bytes, None, 60)
 CLAIM = Ref("PersistentVolumeClaim", "data-consul-consul-server-0", "consul")
@@ -199,5 +199,5 @@ def test_status_reports_unfinished_rotations(mesh: FakeFederation) -> None:
 
     seen = health.read_status(mesh.context())
 
-    assert status.as_json(seen)["unfinished_rotations"] == ["gossip-key", "tokens", "ca"]
-    assert list(status.remarks(seen))[-3].endswith("run: meshkit rotate gossip-key tokens ca --federation mesh")
+    assert status_output.as_json(seen)["unfinished_rotations"] == ["gossip-key", "tokens", "ca"]
+    assert list(status_output.remarks(seen))[-3].endswith("run: meshkit rotate gossip-key tokens ca --federation mesh")

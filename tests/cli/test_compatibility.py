@@ -21,7 +21,7 @@ from meshkit.cli.app import app
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.probes.specs import probes
-from meshkit.report import trace
+from meshkit.report import trace_output
 
 Meshkit = Callable[..., Any]
 
@@ -101,10 +101,10 @@ def test_watch_refuses_rate_with_interval(meshkit: Meshkit) -> None:
 def test_trace_has_old_fields_with_old_values() -> None:
     rule = {"rule": Rule("deny", "frontend", "backend")}
     diagnosis = diagnose(evidence.closed(evidence.with_views(evidence.healthy(), rule, rule)))
-    found = add_old_fields("trace", trace.as_json(diagnosis))
+    found = add_old_fields("trace", trace_output.as_json(diagnosis))
     assert (found["cause"]["weight"], found["cause"]["severity"]) == ("breaks", "error")
     assert [hop["said"] for hop in found["hops"]] == [hop.detail for hop in diagnosis.hops]
-    assert add_old_fields("trace", trace.as_json(diagnose(evidence.healthy())))["cause"] is None
+    assert add_old_fields("trace", trace_output.as_json(diagnose(evidence.healthy())))["cause"] is None
 
 
 def test_old_key_of_probes_yaml_is_read(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from meshkit.base.redaction import messages
 from meshkit.cli import console, narration
 from meshkit.mesh.federation.state import state_directory
 from meshkit.report import formatting
-from meshkit.report.live import LiveView
+from meshkit.report.live_view import LiveView
 
 Meshkit = Callable[..., Any]
 

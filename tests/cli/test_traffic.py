@@ -10,7 +10,7 @@ from meshkit.mesh.federation import runner
 from meshkit.services.expose.pod import counters
 from meshkit.services.expose.pod.endings import Endings
 from meshkit.services.expose.pod.view import View
-from meshkit.ui.traffic import TrafficReader
+from meshkit.ui.cluster_readers import TrafficReader
 
 RATES = {"upstream_rq_completed": 50, "upstream_rq_5xx": 5, "upstream_cx_rx_bytes_total": 1 << 20}
 

@@ -17,8 +17,8 @@ from meshkit.mesh.checks.check import Check
 from meshkit.probes.control.agent_names import SCHEDULE_RELEASE
 from meshkit.probes.pod.recent import COLUMNS
 from meshkit.services.expose.pod.names import COUNTERS, NO_PODS, PROXY, REFUSED
-from meshkit.ui import overview
-from meshkit.ui.watch import Intervals, Watcher
+from meshkit.ui import live_overview
+from meshkit.ui.watchers import Intervals, Watcher
 from meshkit.ui.world import World
 
 shop = test_trace_exposures.shop
@@ -41,7 +41,7 @@ def read_page(world):
 
     watcher._start_thread = read_once
     watcher.start()
-    return overview.as_json(overview.create_overview(data))
+    return live_overview.as_json(live_overview.create_overview(data))
 
 
 def read_verdicts(shop, world, tmp_path):

@@ -12,7 +12,7 @@ from bench.simulated_nodes import Network, break_node, create_nodes
 
 from meshkit.probes.nodes.inventory import Node
 from meshkit.probes.nodes.node_report import create_report
-from meshkit.report.html.nodes import as_html
+from meshkit.report.html.node_page import as_html
 from meshkit.report.probes import nodes as report
 
 TEXT = "aks-2 can't reach other nodes, cluster DNS, eks and gke; the other 29 nodes can"

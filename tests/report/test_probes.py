@@ -21,7 +21,7 @@ from meshkit.probes.probe_report import ProbeReport, TargetStatus
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import Series
 from meshkit.report import formatting, probes
-from meshkit.report.html.probes import as_html
+from meshkit.report.html.probe_page import as_html
 from meshkit.report.probes.csv_report import COLUMNS, FORMULA
 from report.probe_reports import BEGAN, NAMES, TROUBLES, create_report, report_with_refusal, report_with_text
 

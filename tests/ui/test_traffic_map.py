@@ -7,10 +7,9 @@ from random import Random
 import pytest
 
 from meshkit.diagnosis.health.paths import AgentResults
-from meshkit.ui.overview import create_overview
-from meshkit.ui.views.map_layout import Layout, assign_lanes
-from meshkit.ui.views.overview import verdict
-from meshkit.ui.views.traffic_map import create_map
+from meshkit.ui.live_overview import create_overview
+from meshkit.ui.views.overview_view import verdict
+from meshkit.ui.views.traffic_map import Layout, assign_lanes, create_map
 from meshkit.ui.world import Part
 from ui.traffic_worlds import add_traffic, create_flow, set_ports
 from ui.worlds import Clock, create_world, name_datacenters

@@ -4,7 +4,7 @@ from collections import Counter
 from random import Random
 
 from meshkit.services.expose.flows import Counts, Flow
-from meshkit.ui.traffic import ClusterTraffic
+from meshkit.ui.cluster_readers import ClusterTraffic
 from meshkit.ui.world import Part
 from ui.worlds import SERVICES, get_rtt_s
 

@@ -31,12 +31,11 @@ from meshkit.probes.outages.records import Episode, Records
 from meshkit.probes.pod.recent import COLUMNS
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.series import Series
-from meshkit.ui.actions import Actions
-from meshkit.ui.events import Event
-from meshkit.ui.history import History
-from meshkit.ui.overview import MAX_DATACENTERS, choose_destinations
-from meshkit.ui.watch import Watcher
-from meshkit.ui.world import Part, World
+from meshkit.ui.background_jobs import Actions
+from meshkit.ui.event_history import Event
+from meshkit.ui.live_overview import MAX_DATACENTERS, choose_destinations
+from meshkit.ui.watchers import Watcher
+from meshkit.ui.world import History, Part, World
 from report.probe_reports import create_report
 
 NOW = 1_790_000_000.0

@@ -27,7 +27,7 @@ from meshkit.mesh.federation.context import Context
 from meshkit.probes.control.runs import ProbePlan
 from meshkit.probes.plain.prepared_run import PreparedRun
 from meshkit.probes.specs.request import ProbeRequest, parse_pace
-from meshkit.report import trace as trace_report
+from meshkit.report import trace_output
 from meshkit.report.formatting import format_duration
 from meshkit.report.probes import json_report
 from meshkit.services.expose import isolation_outcomes, proxy_status, verification
@@ -116,7 +116,7 @@ def _download(direction: Direction) -> Outcome:
 def _trace(direction: Direction) -> Outcome:
     ends = parse_arguments(str(direction.caller), direction.target).get_exposed()
     found = federated.trace_exposure(direction.context, ports.find_paths(direction.context, *ends), parse_options())
-    outcome = Outcome(TRACE_VERDICTS[found.verdict], found.verdict, evidence=trace_report.as_json(found))
+    outcome = Outcome(TRACE_VERDICTS[found.verdict], found.verdict, evidence=trace_output.as_json(found))
     if cause := found.cause:
         return replace(outcome, detail=f"{found.verdict} at {cause.hop}: {cause.text}", hint=cause.fix, code=cause.code)
     return outcome

@@ -27,7 +27,7 @@ from meshkit.diagnosis.support.gather import create_redactor
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
 from meshkit.mesh.federation.desired.lookup import FederationChoice
-from meshkit.report.connectivity import plan_as_text
+from meshkit.report.connectivity_output import plan_as_text
 
 PODS = Key("pods")
 PROXIES = Key("proxies")

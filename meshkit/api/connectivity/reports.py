@@ -17,7 +17,7 @@ from meshkit.base.events import Note
 from meshkit.diagnosis.connectivity.results import ConnectivityReport, Outcome
 from meshkit.diagnosis.support.redaction import Redactor
 from meshkit.mesh.federation.context import Context
-from meshkit.report import connectivity, status
+from meshkit.report import connectivity_output, status_output
 
 
 def choose_file(context: Context, given: Path) -> Path:
@@ -39,7 +39,7 @@ def read_environment(context: Context) -> dict[str, Any]:
         "system": platform.system(),
         "chart": context.federation.chart,
         "chart_version": context.federation.chart_version,
-        "status": status.as_json(health.read_status(context)),
+        "status": status_output.as_json(health.read_status(context)),
     }
 
 
@@ -61,7 +61,7 @@ def write(context: Context, report: ConnectivityReport, file: Path) -> Connectiv
     """Write the report, and return it with its path. After an error, only warn, so that the results aren't lost."""
     try:
         file.touch(mode=0o600, exist_ok=False)
-        file.write_text(json.dumps(connectivity.as_json(report), indent=2) + "\n", encoding="utf-8")
+        file.write_text(json.dumps(connectivity_output.as_json(report), indent=2) + "\n", encoding="utf-8")
     except OSError as error:
         context.observe(Note(f"warning: can't write the report to {file}: {error.strerror}"))
         return report

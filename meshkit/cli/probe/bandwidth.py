@@ -83,15 +83,15 @@ def bandwidth(
 
 
 def _show(outcome: BandwidthReport, output: str) -> None:
-    from meshkit.report import bandwidth as report
+    from meshkit.report import bandwidth_output
 
     if output == "json":
-        console.print_json(report.as_json(outcome))
-        for line in report.list_problems(outcome):
+        console.print_json(bandwidth_output.as_json(outcome))
+        for line in bandwidth_output.list_problems(outcome):
             console.say(line)
     elif not outcome.is_dry_run:
-        console.print_table(*report.as_table(outcome))
-        console.print_text("\n".join(["", *report.list_remarks(outcome)]))
+        console.print_table(*bandwidth_output.as_table(outcome))
+        console.print_text("\n".join(["", *bandwidth_output.list_remarks(outcome)]))
     for hint in dict.fromkeys(each.hint for each in outcome.directions if each.hint):
         console.print_hint(hint)
     exit_codes.exit_unless_healthy(has_failed=not outcome.succeeded)

@@ -55,7 +55,7 @@ def show(outcome: NodeReport, report: ReportOptions, *, details: bool = False) -
 
 
 def _render(outcome: NodeReport, form: Form, *, details: bool) -> str:
-    from meshkit.report.html.nodes import as_html
+    from meshkit.report.html.node_page import as_html
     from meshkit.report.probes import nodes
 
     if form == "json":

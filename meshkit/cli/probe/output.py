@@ -69,7 +69,7 @@ def show_if_interrupted(form: Form, file: Path | None) -> Iterator[None]:
 def render(outcome: ProbeReport, form: Form, *, matrix: bool = False, details: bool = True) -> str:
     """Return the report in an output format. A table can begin with a matrix, and leave out the table of series."""
     from meshkit.report import probes as report
-    from meshkit.report.html.probes import as_html
+    from meshkit.report.html.probe_page import as_html
     from meshkit.report.probes import budgets, outages
     from meshkit.report.probes.matrix import as_matrix
 

@@ -13,7 +13,7 @@ from meshkit.probes.evaluation.layers import order
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.report.formatting import format_time
-from meshkit.report.junit import Case, write_junit
+from meshkit.report.junit_xml import Case, write_junit
 
 
 def as_junit(report: ProbeReport) -> str:

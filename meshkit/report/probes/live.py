@@ -9,7 +9,7 @@ from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS, format_one_line
 from meshkit.report.formatting import NOTHING, Table, format_duration, format_share, format_time
-from meshkit.report.live import BROKEN, LiveView
+from meshkit.report.live_view import BROKEN, LiveView
 from meshkit.report.probes.tables import choose_main, mark_agent
 
 BARS = "▁▂▃▄▅▆▇█"

@@ -18,7 +18,7 @@ from meshkit.probes.nodes.node_report import NodeReport, NodeRow, describe_untes
 from meshkit.probes.nodes.results import DNS, PEERS
 from meshkit.report import formatting
 from meshkit.report.formatting import NOTHING, count, format_duration, format_share, format_time
-from meshkit.report.junit import Case, write_junit
+from meshkit.report.junit_xml import Case, write_junit
 from meshkit.report.probes.csv_report import format_number, format_text
 
 SHOWN_ROWS = 12

@@ -1,21 +1,30 @@
-"""Create the map of clouds, clusters, services and traffic."""
+"""Create the map of clouds, clusters, services and traffic.
+
+A card shows one cluster with its services, or a group with its clusters. The cards stand in a row, and the arrows
+between them run in lanes: to the right above the cards, and to the left below. Labels are between two cards, where no
+arrow turns. So no label covers a card, an arrow or another label. If the lanes don't suffice, the most important
+arrows get them. All lengths are in the SVG's units.
+"""
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from itertools import groupby, permutations
+from typing import NamedTuple
 
 from meshkit.base.platforms.catalog import get_title
-from meshkit.report.formatting import count
-from meshkit.report.html.components import scroll
-from meshkit.report.html.markup import Markup, tag
+from meshkit.report.formatting import count, format_duration, format_share
+from meshkit.report.html.markup import Markup, scroll, tag
+from meshkit.report.traffic_output import Group, format_rate, format_throughput, is_failing, sort_flows
+from meshkit.services.expose.pod.names import DRAINED, READY
 from meshkit.services.expose.prices import CLOUDS
-from meshkit.ui.links import KINDS, Link, create_links
-from meshkit.ui.overview import Overview
-from meshkit.ui.views.map_cards import create_card, describe
-from meshkit.ui.views.map_layout import FACING, PADDING, Arrow, Layout, Pair, assign_lanes
-from meshkit.ui.views.parts import heading, view
-from meshkit.ui.views.traffic_table import list_flows
+from meshkit.ui.cluster_readers import UNKNOWN
+from meshkit.ui.live_overview import KINDS, Link, Overview, create_links, is_broken, is_busy
+from meshkit.ui.views.traffic_views import list_flows
+from meshkit.ui.views.view_parts import heading, view
 
 MAX_CARDS = 6
 FEW_CARDS = 3
@@ -42,7 +51,7 @@ def create_map(seen: Overview, focus: str = "") -> Markup:
         columns = 2
     else:
         columns = 1
-    cards = [create_card(seen, names, links.get((n, n), Link()), columns) for n, names in enumerate(groups)]
+    cards = [_create_card(seen, names, links.get((n, n), Link()), columns) for n, names in enumerate(groups)]
     layout = Layout(len(groups), max(height for _, height in cards), assign_lanes(wanted))
     picture = tag(
         "svg",
@@ -111,7 +120,7 @@ def _draw_clouds(seen: Overview, groups: Sequence[Sequence[str]], layout: Layout
 
 
 def _draw_arrow(arrow: Arrow, link: Link, sources: Sequence[str], destinations: Sequence[str]) -> Markup:
-    first, second = describe(link)
+    first, second = describe_link(link)
     ends = [names[0] if len(names) == 1 else count(len(names), "cluster") for names in (sources, destinations)]
     pair = (sources[0], destinations[0]) if len(sources) == len(destinations) == 1 else min(link.broken, default=None)
     label = tag(
@@ -129,3 +138,292 @@ def _draw_arrow(arrow: Arrow, link: Link, sources: Sequence[str], destinations: 
         class_=f"arrow {link.kind}",
         data_key=f"{sources[0]} {destinations[0]}",
     )
+
+
+# The height of a card without rows and of a row, as in map.css, and the limits of rows.
+FRAME = 88
+ROW = 26
+MAX_SERVICES = 6
+MAX_ROWS = 12
+
+MARKS = {"broken": "✘", "degraded": "!", "unmeasured": "?", "drained": "‖", "served": "●", "called": "○"}
+"""The signs of rows, the most important first."""
+
+Row = tuple[str, str, str]
+"""A key of ``MARKS``, a name and a note."""
+
+
+def describe_link(link: Link) -> tuple[str, str]:
+    """Return the two lines of a link's label."""
+    rtt = f"{format_duration(link.rtt_s)} round trip" if link.rtt_s else ""
+    traffic = link.traffic
+    if link.kind == "unmeasured":
+        return "not measured", ""
+    if link.broken:
+        return _describe_broken(link)
+    mark = "! " if link.kind == "degraded" else ""
+    if traffic and (traffic.window.requests or traffic.window.abandoned):
+        latency = format_duration(traffic.median_s or link.rtt_s)
+        return mark + _format_rate(link), f"{latency} · {format_share(traffic.window.lost_share)} errors"
+    if traffic and is_busy(traffic):
+        return mark + _format_rate(link), rtt
+    if mark:
+        return "! probes lost" if any(path.state == "lossy" for path in link.paths) else "! slow", rtt
+    return _format_rate(link) or "probes pass", rtt
+
+
+def _create_card(seen: Overview, names: Sequence[str], inside: Link, columns: int) -> tuple[Markup, int]:
+    """Return a card and its height. ``inside`` is the traffic within the card, and ``columns`` is for groups."""
+    regions = {seen.clusters[name].region for name in names} - {""}
+    region = count(len(regions), "region") if len(regions) > 1 else "".join(regions)
+    faulty = _find_faulty(seen)
+    if len(names) == 1:
+        kind, name, note = _describe_cluster(seen, names[0], faulty)
+        badge = None if kind in ("served", "called") else tag("em", f"{MARKS[kind]} {note}")
+        title = tag("a", name, href=f"/map/{name}", title=name)
+        columns = 1
+        rows = _create_rows(_list_services(seen, name), MAX_SERVICES, "", _list_active(seen, name))
+    else:
+        kind = ""
+        badge = None
+        title = tag("b", count(len(names), "cluster"))
+        served = ", ".join(sorted({service for name in names for service in seen.services[name]}))
+        region = " · ".join(filter(None, (region, served)))
+        rows = _create_rows([_describe_cluster(seen, name, faulty) for name in names], MAX_ROWS * columns, "/map/")
+    text = "" if inside.kind in ("idle", "unmeasured") else f"inside: {' · '.join(filter(None, describe_link(inside)))}"
+    traffic = seen.clusters[names[0]].traffic.value
+    empty = "no exposed Services" if traffic and not traffic.missing else "services not read"
+    card = tag(
+        "div",
+        title,
+        tag("p", tag("span", region, title=region), badge),
+        tag("ul", rows or tag("li", tag("small", empty)), class_=f"columns-{columns}"),
+        tag("small", text, title=text, class_=inside.kind),
+        class_=f"node {kind}",
+    )
+    return card, FRAME + ROW * max(1, math.ceil(len(rows) / columns))
+
+
+def _describe_broken(link: Link) -> tuple[str, str]:
+    pairs = {(p.source, p.destination) for p in link.paths} | {(f.source, f.destination) for f in link.flows}
+    if len(pairs) > 1:
+        return f"✘ {len(link.broken)}/{len(pairs)} broken", _format_rate(link)
+    states = [flow.state for flow in link.flows if is_broken(flow)]
+    if 0 < len(states) < len(link.flows):
+        return f"✘ {len(states)}/{len(link.flows)} ports fail", _format_rate(link)
+    return "✘ broken", states[0] if states else "probes fail"
+
+
+def _format_rate(link: Link) -> str:
+    traffic = link.traffic
+    if not traffic or traffic.requests_per_second is None:
+        return "counting" if traffic else ""
+    if traffic.window.requests:
+        is_tcp = all(flow.protocol == "tcp" for flow in link.flows if flow.window.requests)
+        return format_rate(traffic.requests_per_second, is_tcp=is_tcp)
+    rate = (traffic.sent_bytes_per_second or 0) + (traffic.received_bytes_per_second or 0)
+    return format_throughput(rate) if rate else "no requests"
+
+
+def _find_faulty(seen: Overview) -> set[str]:
+    """Return the end of each broken path that has more broken paths, so that one lost cluster doesn't mark all."""
+    ends = Counter(name for pair in seen.broken for name in pair)
+    return {name for pair in seen.broken for name in pair if ends[name] == max(ends[each] for each in pair)}
+
+
+def _describe_cluster(seen: Overview, name: str, faulty: set[str]) -> Row:
+    states = set(seen.services[name].values())
+    part = seen.clusters[name].state
+    notes = (
+        (states == {DRAINED}, "drained", "drained"),
+        (states - {READY, DRAINED, UNKNOWN}, "broken" if name in faulty else "degraded", "not ready"),
+        (name in faulty, "broken", "path broken"),
+        (part.error or part.is_outdated(seen.now), "unmeasured", "no data"),
+        (DRAINED in states, "drained", "partly drained"),
+        (states, "served", ""),
+    )
+    return next(((kind, name, note) for applies, kind, note in notes if applies), ("called", name, ""))
+
+
+def _list_services(seen: Overview, name: str) -> list[Row]:
+    kinds = {READY: "served", DRAINED: "drained", UNKNOWN: "unmeasured"}
+    rows = []
+    incoming = [flow for flow in seen.flows if flow.destination == name]
+    for service, own in sorted(seen.services[name].items()):
+        flows = [flow for flow in incoming if flow.service == service]
+        state = flows[0].state if own == READY and flows and all(map(is_broken, flows)) else own
+        rate = _format_rate(Link((), flows))
+        shares = [flow.window.lost_share or 0 for flow in flows if is_failing(flow)]
+        if state == READY and shares:
+            rows.append(("degraded", service, f"{format_share(max(shares))} errors"))
+        else:
+            rows.append((kinds.get(state, "broken"), service, rate if state == READY and rate else state))
+    called = [flow for flow in seen.flows if flow.source == name and flow.service not in seen.services[name]]
+    ready = {flow.service for flow in called if flow.state == READY}
+    return rows + [
+        ("called", service, "imported") if service in ready else ("broken", service, "unavailable")
+        for service in sorted({flow.service for flow in called})
+    ]
+
+
+def _list_active(seen: Overview, name: str) -> list[str]:
+    """Return the broken and busy services that a cluster serves or calls, in the order of the table."""
+    ranks = seen.steady.ranks
+    own = [flow for flow in seen.flows if name in (flow.source, flow.destination)]
+    active = [flow for flow in own if ranks[flow.key].group != Group.IDLE]
+    return list(dict.fromkeys(flow.service for flow in sort_flows(active, ranks)))
+
+
+def _create_rows(rows: Sequence[Row], most: int, prefix: str, active: Sequence[str] = ()) -> list[Markup]:
+    """Return the rows in their order. ``prefix`` makes them links.
+
+    If there are too many, keep the broken ones, then the first names of ``active``, and then the most important signs.
+    """
+    places = {name: place for place, name in enumerate(active)}
+
+    def rank(row: Row) -> tuple[bool, int, int]:
+        kind, name, _ = row
+        return kind != "broken", places.get(name, len(places)), list(MARKS).index(kind)
+
+    shown = rows if len(rows) <= most else sorted(rows, key=rank)[: most - 1]
+    items = [
+        tag(
+            "li",
+            tag("i", MARKS[kind], aria_hidden="true"),
+            tag("a", name, href=prefix + name) if prefix else tag("span", name),
+            tag("small", note),
+            class_=kind,
+            title=f"{name}: {note}" if note else name,
+            data_key=name,
+        )
+        for kind, name, note in rows
+        if (kind, name, note) in shown
+    ]
+    return items if shown is rows else [*items, tag("li", tag("small", f"and {len(rows) - len(shown)} more"))]
+
+
+Pair = tuple[int, int]
+
+WIDTH = 1360
+MARGIN = 12
+PADDING = 10
+TITLE = 28
+LANE = 42
+MAX_LANES = 5
+PORT = 13
+CORNER = 10
+HEAD = 10
+LABEL_WIDTH = 136
+LABEL_HEIGHT = 38
+FACING = 2
+"""The number of cards that face each other, with straight arrows between them."""
+
+
+class Box(NamedTuple):
+    """A rectangle, with the names of SVG's attributes."""
+
+    x: float
+    y: float
+    width: float
+    height: float
+
+
+class Arrow(NamedTuple):
+    """The SVG paths of an arrow's line and head, and the place of its label."""
+
+    line: str
+    head: str
+    label: Box
+
+
+def assign_lanes(pairs: Sequence[Pair]) -> dict[Pair, int]:
+    """Return the lanes of as many arrows as fit, counted from the cards. Earlier pairs have priority."""
+    lanes: dict[Pair, int] = {}
+    for pair in pairs:
+        tried: dict[Pair, int] = {}
+        for each in sorted([*lanes, pair], key=lambda each: (abs(each[0] - each[1]), each)):
+            taken = {lane for other, lane in tried.items() if _has_overlap(each, other)}
+            tried[each] = min(set(range(1, len(taken) + 2)) - taken)
+        if max(tried.values()) <= MAX_LANES:
+            lanes = tried
+    return lanes
+
+
+@dataclass(frozen=True)
+class Layout:
+    """The geometry of a map with ``count`` cards."""
+
+    count: int
+    card_height: float
+    lanes: dict[Pair, int]
+
+    @property
+    def width(self) -> float:
+        """Return the width of the whole map. Fewer units make two cards appear larger."""
+        return WIDTH * 0.75 if self.count == FACING else WIDTH
+
+    @property
+    def height(self) -> float:
+        """Return the height of the whole map."""
+        return self.get_card(0).y + self.card_height + self._get_space(is_above=False) + PADDING + MARGIN
+
+    def get_card(self, number: int) -> Box:
+        """Return the place of a card."""
+        inner = self.width - 2 * (MARGIN + PADDING)
+        gap = inner / 3 if self.count == FACING else 3 * PADDING
+        width = (inner - gap * (self.count - 1)) / self.count
+        top = MARGIN + TITLE + self._get_space(is_above=True)
+        return Box(MARGIN + PADDING + number * (width + gap), top, width, self.card_height)
+
+    def get_cloud(self, first: int, last: int) -> Box:
+        """Return the area behind the cards of one cloud."""
+        left = self.get_card(first)
+        right = self.get_card(last)
+        return Box(
+            x=left.x - PADDING,
+            y=MARGIN,
+            width=right.x + right.width - left.x + 2 * PADDING,
+            height=self.height - 2 * MARGIN,
+        )
+
+    def get_arrow(self, pair: Pair) -> Arrow:
+        """Return the arrow from one card to another."""
+        way = 1 if pair[0] < pair[1] else -1
+        card = self.get_card(pair[0])
+        label_x = (card.x + self.get_card(pair[0] + way).x + card.width - LABEL_WIDTH) / 2
+        if self.count == FACING:
+            y = card.y + card.height / 2 - way * LANE * 0.7
+            start = card.x + card.width if way > 0 else card.x
+            end = self.width / 2
+            end += end - start
+            line = f"M{start:g} {y:g}H{end - way * HEAD:g}"
+            head = f"M{end:g} {y:g}l{-way * HEAD} -6v12z"
+        else:
+            edge = card.y if way > 0 else card.y + card.height
+            y = edge - way * (self.lanes[pair] * LANE - PADDING)
+            turn = way * CORNER
+            start = self._get_port(pair, 0, way)
+            end = self._get_port(pair, 1, -way)
+            line = (
+                f"M{start:g} {edge:g}V{y + turn:g}q0 {-turn} {turn} {-turn}"
+                f"H{end - turn:g}q{turn} 0 {turn} {turn}V{edge - way * HEAD:g}"
+            )
+            head = f"M{end:g} {edge:g}l-6 {-way * HEAD}h12z"
+        return Arrow(line, head, Box(label_x, y - LABEL_HEIGHT / 2, LABEL_WIDTH, LABEL_HEIGHT))
+
+    def _get_port(self, pair: Pair, end: int, side: int) -> float:
+        """Return where an arrow meets a card. Outer lanes end nearer to the center, so that they cross fewer arrows."""
+        shared = sorted(
+            lane for each, lane in self.lanes.items() if each[end] == pair[end] and _has_overlap(each, pair)
+        )
+        card = self.get_card(pair[end])
+        step = min(PORT * card.width / 190, (card.width + 2 * PADDING - LABEL_WIDTH) / 2 / len(shared))
+        return card.x + card.width / 2 + side * step * (len(shared) - shared.index(self.lanes[pair]) - 0.3)
+
+    def _get_space(self, *, is_above: bool) -> float:
+        lanes = [lane for (a, b), lane in self.lanes.items() if (a < b) == is_above]
+        return max(lanes) * LANE + PADDING if lanes and self.count != FACING else 0
+
+
+def _has_overlap(one: Pair, other: Pair) -> bool:
+    return (one[0] < one[1]) == (other[0] < other[1]) and min(one) < max(other) and min(other) < max(one)

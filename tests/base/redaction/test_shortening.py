@@ -46,7 +46,7 @@ OTHER_CUTS = {
     ("mesh/pki/authority.py", "content"): "it writes a PEM file",
     ("base/pod/client.py", "' '.join(text.split())"): "it has removed the request's only secret",
     ("provision/failures.py", "done.problem.splitlines()"): "each line is a whole error",
-    ("report/deployments.py", "started"): "a time",
+    ("report/release_output.py", "started"): "a time",
     ("diagnosis/trace/plain/corefile.py", "text[start:brace.start()]"): "it parses the line with a block's zones",
     ("base/yaml/loader.py", "text"): "it detects the encoding",
 }

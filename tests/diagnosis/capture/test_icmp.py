@@ -18,7 +18,7 @@ from meshkit.diagnosis.capture.pcap_reader import read_file
 from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
 from meshkit.diagnosis.capture.pod.packet_truncation import count_kept_bytes
 from meshkit.diagnosis.capture.session import CaptureSession
-from meshkit.report import capture as report
+from meshkit.report import capture_output
 
 CANARY = b"canary-51c7e0"
 
@@ -65,13 +65,15 @@ ERRORS = {v6: create_error(v6=v6).packets for v6 in (False, True)}
 def test_tables_name_error_and_sender(v6, kind, code, mtu, text):
     wire = Wire(v6=v6)
     wire.reject(wire.send(0, "S"), kind, code, mtu=mtu)
-    tables = report.as_tables(analyze(wire.packets), connections=True)
+    tables = capture_output.as_tables(analyze(wire.packets), connections=True)
     expected = ("icmp", f"1 {text} from {'fd00::9' if v6 else ROUTER}")
     assert [(columns[-1], row[-1]) for columns, (row,) in tables] == [expected, expected]
 
 
 def test_tables_without_errors_have_no_column_for_them():
-    assert not any("icmp" in columns for columns, _ in report.as_tables(analyze(tls().packets), connections=True))
+    assert not any(
+        "icmp" in columns for columns, _ in capture_output.as_tables(analyze(tls().packets), connections=True)
+    )
 
 
 def test_errors_belong_to_quoted_connection_in_both_directions():
@@ -98,7 +100,7 @@ def test_rejected_syn_fails_without_waiting(code, state):
 def test_error_without_connection_is_reported_separately():
     result = analyze(ERRORS[False][-1:])
     assert (result.connections, result.skipped) == ((), {})
-    assert list(report.remarks(result))[-1].endswith(f"(MTU 1300) from {ROUTER} for packets to {SERVER}")
+    assert list(capture_output.remarks(result))[-1].endswith(f"(MTU 1300) from {ROUTER} for packets to {SERVER}")
 
 
 def test_sni_selects_only_errors_of_matching_connections():
@@ -140,8 +142,8 @@ def test_damaged_error_is_counted_once(v6, changes):
     data = bytes(changes.get(place, byte) for place, byte in enumerate(error.data))
     result = analyze([error._replace(data=data)])
     assert len(result.connections) + len(result.unmatched_errors) + len(result.skipped) == 1
-    assert report.as_json(result)["packets"] == 1
-    assert list(report.remarks(result))
+    assert capture_output.as_json(result)["packets"] == 1
+    assert list(capture_output.remarks(result))
 
 
 @pytest.mark.parametrize("v6", [False, True])
@@ -177,7 +179,7 @@ def test_errors_of_many_senders_keep_their_number_and_reason():
     (totals,) = result.destinations.values()
     for errors in (result.connections[0].icmp_errors, totals.icmp_errors):
         assert (len(errors), errors[IcmpError("prohibited")]) == (17, 24)
-    ((_, (row,)),) = report.as_tables(result, connections=False)
+    ((_, (row,)),) = capture_output.as_tables(result, connections=False)
     assert (
         row[-1] == "24 prohibited from other senders, 1 prohibited from 10.0.1.24, 1 prohibited from 10.0.1.25, 14 more"
     )
@@ -189,7 +191,7 @@ def test_frequent_error_keeps_its_sender_after_many_rare_ones():
         wire.reject(wire.packets[3], 3, 13, sender=f"10.0.1.{host}")
     for _ in range(10):
         wire.reject(wire.packets[3], 3, 4, mtu=1300)
-    ((_, (row,)),) = report.as_tables(analyze(wire.packets), connections=False)
+    ((_, (row,)),) = capture_output.as_tables(analyze(wire.packets), connections=False)
     assert row[-1].startswith(f"10 fragmentation needed (MTU 1300) from {ROUTER}, 5 prohibited from other senders")
 
 

@@ -11,7 +11,7 @@ from meshkit.diagnosis.health.catalog import CHECKS
 from meshkit.diagnosis.health.evaluator import evaluate
 from meshkit.diagnosis.health.observation import Observation
 from meshkit.diagnosis.health.paths import AgentResults, Path
-from meshkit.report import checks, status
+from meshkit.report import check_output, status_output
 
 LINK = "remote_server_unhealthy"
 REPLICATION = "acl_replication_failed"
@@ -37,7 +37,7 @@ def test_cut_link_comes_before_replication(healthy, cause):
 
     assert list_causes(found) == [(cause, ""), (REPLICATION, cause)]
     assert next(each.code for each in found.checks if each.verdict == "fail") == cause
-    for text in ("\n".join(status.remarks(found)), checks.as_text(found.checks)):
+    for text in ("\n".join(status_output.remarks(found)), check_output.as_text(found.checks)):
         assert text.count("hint:") == 1
         assert text.index("meshkit trace") < text.index("consequences:") < text.index(NO_PATH)
 
@@ -62,7 +62,7 @@ def test_full_volume_explains_servers_and_links(healthy):
 
 def test_skipped_checks_share_one_hint(healthy):
     found = examine(with_eks(healthy, error="eks: no answer", consul=None))
-    assert checks.as_text(found.checks).count("first fix the failed checks") == 1
+    assert check_output.as_text(found.checks).count("first fix the failed checks") == 1
 
 
 def test_no_check_is_among_its_own_causes():

@@ -13,7 +13,7 @@ from meshkit.mesh.federation import runner, service_failover
 from meshkit.mesh.federation.desired import defaults
 from meshkit.mesh.federation.observe import observe
 from meshkit.mesh.federation.server_versions import find_oldest_version
-from meshkit.report import status
+from meshkit.report import status_output
 from meshkit.services.expose import registration
 
 OLD = "1.14.11"
@@ -50,7 +50,7 @@ def test_image_of_user_wins(world):
 
 def test_status_shows_reported_version_and_not_the_tag(mesh):
     mesh.wan.versions["eks"] = OLD
-    found = status.as_json(observe(mesh.context()))
+    found = status_output.as_json(observe(mesh.context()))
     assert [dc["consul"] for dc in found["datacenters"]] == ["2.1.1", OLD]
 
 

@@ -16,9 +16,9 @@ from meshkit.diagnosis.trace.engine.result import Diagnosis
 from meshkit.diagnosis.trace.issues import DoctorReport, merge_issues
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
 from meshkit.probes.probe_report import ProbeReport
-from meshkit.report.html.probes import as_html as probes_as_html
-from meshkit.report.html.support import create_index
-from meshkit.report.html.trace import as_html as trace_as_html
+from meshkit.report.html.probe_page import as_html as probes_as_html
+from meshkit.report.html.trace_page import as_html as trace_as_html
+from meshkit.report.support_output import create_index
 from report.probe_reports import BEGAN, create_report, report_with_troubles
 
 HOSTILE = "<script>document.title='owned'</script>"

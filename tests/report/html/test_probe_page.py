@@ -16,11 +16,16 @@ from meshkit.probes.probe_report import ProbeReport
 from meshkit.probes.reasons import REASONS
 from meshkit.probes.sample import Sample
 from meshkit.probes.series import Series
-from meshkit.report.html.distribution import distribution
-from meshkit.report.html.markup import text
-from meshkit.report.html.probes import as_html
-from meshkit.report.html.scale import STEPS, Scale, format_milliseconds
-from meshkit.report.html.timeline import MAX_POINTS, timeline
+from meshkit.report.html.latency_charts import (
+    MAX_POINTS,
+    STEPS,
+    Scale,
+    draw_distribution,
+    draw_timeline,
+    format_milliseconds,
+)
+from meshkit.report.html.markup import escape_text
+from meshkit.report.html.probe_page import as_html
 from report.html.structure import Structure
 from report.probe_reports import BEGAN, create_report, report_with_refusal, report_with_text, report_with_troubles
 
@@ -60,7 +65,7 @@ def test_matrix_has_cell_for_every_pair_and_layer(page: str) -> None:
 def test_failures_are_explained(page: str) -> None:
     failures = get_section(page, "failures")
     for reason in ("denied", "tls_wrong_identity", "refused"):
-        assert text(REASONS[reason]) in failures
+        assert escape_text(REASONS[reason]) in failures
     assert "RBAC: access denied" in failures
 
 
@@ -100,7 +105,7 @@ def test_user_defined_probe_has_matrix() -> None:
 
 @pytest.mark.parametrize("windows", [0, 1, 500])
 def test_timeline_merges_windows(windows: int) -> None:
-    drawn = timeline([create_window(n, failed=1) for n in range(windows)], (BEGAN, BEGAN + 60 * max(windows, 1)))
+    drawn = draw_timeline([create_window(n, failed=1) for n in range(windows)], (BEGAN, BEGAN + 60 * max(windows, 1)))
     failing = re.findall(r"<title>[^<]+: (\d+) of \d+ refused", drawn)
     assert len(failing) == min(windows, MAX_POINTS)
     assert sum(map(int, failing)) == windows
@@ -108,13 +113,13 @@ def test_timeline_merges_windows(windows: int) -> None:
 
 def test_timeline_has_gap_during_outage() -> None:
     windows = [create_window(n, samples=n != 3, failed=4 if n == 3 else 0) for n in range(7)]
-    drawn = timeline(windows, (BEGAN, BEGAN + 420))
+    drawn = draw_timeline(windows, (BEGAN, BEGAN + 420))
     assert drawn.count('class="median"') == 2
     assert drawn.count('class="outage"') == 1
 
 
 def test_timeline_draws_single_window_as_dot() -> None:
-    assert 'class="dot"' in timeline([create_window()], (BEGAN, BEGAN + 60))
+    assert 'class="dot"' in draw_timeline([create_window()], (BEGAN, BEGAN + 60))
 
 
 @given(st.lists(st.floats(1e-6, 100.0), min_size=1, max_size=60))
@@ -122,7 +127,7 @@ def test_distribution_fits_frame(values: list[float]) -> None:
     sketch = Sketch()
     for value in values:
         sketch.add(value)
-    drawn = distribution(sketch)
+    drawn = draw_distribution(sketch)
     (width,) = re.findall(r'viewBox="0 0 (\d+) 100"', drawn)
     bars = re.findall(r"M(\d+) 100v-(\d+)h", drawn)
     assert 1 <= len(bars) <= 41

@@ -19,7 +19,7 @@ from meshkit.diagnosis.trace.plain.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.measurements import Origin
 from meshkit.diagnosis.trace.plain.path import Endpoint, Leg, Route
 from meshkit.diagnosis.trace.plain.pod.messages import NXDOMAIN, TIMEOUT, Lookup
-from meshkit.report.trace import describe_verdict
+from meshkit.report.trace_output import describe_verdict
 
 COREFILE = """\
 .:53 {

@@ -19,7 +19,7 @@ from meshkit.diagnosis.trace.plain.diagnosis import diagnose
 from meshkit.diagnosis.trace.plain.measurements import Inside, NameServer, Origin
 from meshkit.diagnosis.trace.plain.path import Leg, Route
 from meshkit.diagnosis.trace.plain.pod.messages import REFUSED, TIMEOUT, Attempt, Lookup
-from meshkit.report.trace import as_text
+from meshkit.report.trace_output import as_text
 
 SAME_NODE = Origin("pod", "another pod on node aks-3")
 OTHER_NODE = Origin("node", "a pod on node aks-1")

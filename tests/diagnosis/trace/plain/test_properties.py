@@ -16,7 +16,7 @@ from meshkit.diagnosis.trace.plain.measurements import Inside, Origin
 from meshkit.diagnosis.trace.plain.path import Backend, Endpoint, Leg, PolicyCheck, Route
 from meshkit.diagnosis.trace.plain.pod import messages
 from meshkit.diagnosis.trace.plain.pod.messages import Attempt, Lookup
-from meshkit.report import trace as report
+from meshkit.report import trace_output
 
 POD = {
     "metadata": {"name": "web", "namespace": "shop"},
@@ -119,7 +119,7 @@ def test_passed_hop_agrees_with_its_text(evidence):
 def test_application_passes_only_if_it_answered(evidence):
     found = diagnose(evidence)
     passed = {each.hop for each in found.hops if each.verdict == "passes"}
-    is_plainly_healthy = report.describe_verdict(found) == "healthy"
+    is_plainly_healthy = trace_output.describe_verdict(found) == "healthy"
     if "application" in passed or is_plainly_healthy:
         assert found.tested == "application"
         assert any(each.is_answer and each.ok for each in evidence.attempts)

@@ -1,0 +1,174 @@
+"""Rank the flows of exposed Services, and format them as a table and as JSON.
+
+A flow is the traffic for one Service from one cluster to another. A fleet has many of them, so the command and the
+live page show them in the same order: broken ones first, then busy ones, and idle ones last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+from meshkit.base.model.thresholds import MAX_LOSS
+from meshkit.report.formatting import NOTHING, Table, format_duration, format_share
+from meshkit.services.expose.flows import Flow, TrafficReport
+from meshkit.services.expose.pod.names import DRAINED, READY
+
+COLUMNS = ("service", "from", "to", "state", "rate", "errors", "abandoned", "p50", "p99", "sent", "received")
+
+
+def as_table(report: TrafficReport) -> Table:
+    """Return a row for each flow, with broken and busy flows first."""
+    flows = sort_flows(report.flows, rank_flows(report.flows))
+    rows = [(*format_flow(flow), _format_cost(flow.estimated_monthly_usd)) for flow in flows]
+    return (*COLUMNS, "est./month"), rows
+
+
+def format_flow(flow: Flow) -> tuple[str, ...]:
+    """Return the texts for ``COLUMNS``."""
+    return (
+        f"{flow.service}:{flow.port}",
+        flow.source,
+        flow.destination,
+        flow.state,
+        format_rate(flow.requests_per_second, is_tcp=flow.protocol == "tcp"),
+        format_share(flow.window.error_share),
+        format_share(flow.window.abandoned_share if flow.can_count_abandoned else None),
+        format_duration(flow.median_s),
+        format_duration(flow.p99_s),
+        format_throughput(flow.sent_bytes_per_second),
+        format_throughput(flow.received_bytes_per_second),
+    )
+
+
+def describe_resets(report: TrafficReport) -> list[str]:
+    """Return a sentence for each flow with resets. It has the total too, because a single reset can lose data."""
+    return [
+        f"{flow.service}:{flow.port} from {flow.source} to {flow.destination}: connections that were reset or cut, "
+        f"but seemed to end normally: {flow.window.resets} during the measurement, {flow.total.resets} since the "
+        "proxies started"
+        for flow in report.flows
+        if flow.window.resets or flow.total.resets
+    ]
+
+
+def describe_cost(report: TrafficReport) -> str:
+    """Return a sentence with the estimate, or with the reason why there is none."""
+    if report.estimated_monthly_usd is None:
+        reason = f"no price for {', '.join(report.unpriced)}" if report.unpriced else "the measurement is incomplete"
+        return f"no estimate of the total egress cost: {reason}"
+    cost = _format_cost(report.estimated_monthly_usd)
+    return f"estimated egress cost: {cost} per month if these rates continue, with {report.prices}"
+
+
+def as_json(report: TrafficReport) -> dict[str, Any]:
+    """Return the report as data. Values that were not measured are null."""
+    return {
+        "window_s": report.window_s,
+        "flows": [flow_as_json(f) | {"estimated_monthly_usd": _round(f.estimated_monthly_usd)} for f in report.flows],
+        "estimated_monthly_usd": _round(report.estimated_monthly_usd),
+        "prices": report.prices,
+        "unpriced": list(report.unpriced),
+        "missing": dict(report.missing),
+    }
+
+
+def flow_as_json(flow: Flow) -> dict[str, Any]:
+    """Return a flow's measurements as data."""
+    return {
+        "service": flow.service,
+        "port": flow.port,
+        "protocol": flow.protocol,
+        "from": flow.source,
+        "to": flow.destination,
+        "state": flow.state,
+        "requests_per_second": _round(flow.requests_per_second),
+        "sent_bytes_per_second": _round(flow.sent_bytes_per_second),
+        "received_bytes_per_second": _round(flow.received_bytes_per_second),
+        "p50_ms": _round(flow.median_s, 1e3),
+        "p99_ms": _round(flow.p99_s, 1e3),
+        "rtt_ms": _round(flow.rtt_s, 1e3),
+        "window": flow.window.numbers,
+        "total": flow.total.numbers,
+    }
+
+
+def format_rate(rate: float | None, *, is_tcp: bool = False) -> str:
+    """Return requests or connections per second, such as ``12.5 req/s``."""
+    unit = "conn" if is_tcp else "req"
+    return NOTHING if rate is None else f"{_format_number(rate)} {unit}/s"
+
+
+def format_throughput(rate: float | None) -> str:
+    """Return bytes per second, such as ``1.5 MiB/s``."""
+    if rate is None:
+        return NOTHING
+    for unit, size in (("GiB", 1024**3), ("MiB", 1024**2), ("KiB", 1024)):
+        if rate >= size:
+            return f"{_format_number(rate / size)} {unit}/s"
+    return f"{_format_number(rate)} B/s"
+
+
+def _format_number(value: float) -> str:
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"  # noqa: PLR2004 - three digits
+
+
+def _format_cost(usd: float | None) -> str:
+    return NOTHING if usd is None else f"${usd:,.2f}"
+
+
+def _round(value: float | None, factor: float = 1.0) -> float | None:
+    return None if value is None else round(value * factor, 3)
+
+
+REQUEST_BYTES = 1000
+"""The bytes that each request or connection adds to a flow's traffic, so that many tiny requests count as busy."""
+
+Key = tuple[str, int, str, str]
+"""The result of ``Flow.key``."""
+
+
+class Group(IntEnum):
+    """The groups of flows in their order."""
+
+    NOT_READY = 0
+    FAILING = 1
+    BUSY = 2
+    IDLE = 3
+
+
+class Rank(NamedTuple):
+    """A flow's group, and its traffic in bytes per second."""
+
+    group: Group
+    traffic: float
+
+
+def rank_flows(flows: Sequence[Flow]) -> dict[Key, Rank]:
+    """Return the rank of each flow. A drained cluster counts as a fault only if the callers have no ready one."""
+    served = {flow.key[:3] for flow in flows if flow.state == READY}
+    return {flow.key: Rank(_choose_group(flow, is_served=flow.key[:3] in served), _weigh(flow)) for flow in flows}
+
+
+def sort_flows(flows: Sequence[Flow], ranks: Mapping[Key, Rank]) -> list[Flow]:
+    """Return the flows by group, then with the most traffic first, and then by name."""
+    return sorted(flows, key=lambda flow: (ranks[flow.key].group, -ranks[flow.key].traffic, flow.key))
+
+
+def is_failing(flow: Flow) -> bool:
+    """Return whether over 1% of the requests failed or were abandoned. Errors without a new request count as 100%."""
+    return (flow.window.lost_share or 0) > MAX_LOSS
+
+
+def _choose_group(flow: Flow, *, is_served: bool) -> Group:
+    if flow.state != READY and not (flow.state == DRAINED and is_served):
+        return Group.NOT_READY
+    if is_failing(flow):
+        return Group.FAILING
+    return Group.BUSY if any(flow.window.numbers.values()) else Group.IDLE
+
+
+def _weigh(flow: Flow) -> float:
+    transferred = (flow.sent_bytes_per_second or 0) + (flow.received_bytes_per_second or 0)
+    return transferred + REQUEST_BYTES * (flow.requests_per_second or 0)

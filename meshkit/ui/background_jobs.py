@@ -1,0 +1,112 @@
+"""Run reads and the actions of the page's buttons in the background, so that views don't wait for clusters.
+
+A job has a key, such as the kind and the ends of a trace. A view finds the last job by that key, and shows its
+progress, its result or its error. Only ``Actions.write_intention`` changes the clusters.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from typing import Any
+
+from meshkit.base.errors import MeshkitError
+from meshkit.diagnosis.health.doctor import create_route
+from meshkit.diagnosis.trace.engine.result import Diagnosis
+from meshkit.diagnosis.trace.mesh.collect.gather import Trace
+from meshkit.diagnosis.trace.mesh.follow_ups.table import conclude
+from meshkit.mesh.consul.config_entries import Intention
+from meshkit.mesh.federation.config_entries import service_intentions
+from meshkit.mesh.federation.context import Context, find_datacenter
+from meshkit.mesh.federation.probe_targets import mesh_runs, targets
+from meshkit.probes.control import runs
+from meshkit.probes.evaluation.layers import GATEWAY, NETWORK, RPC
+from meshkit.probes.probe_report import ProbeReport
+from meshkit.probes.probe_spec import ProbeSpec
+from meshkit.ui.world import World
+
+MAX_KEPT = 50
+
+Key = tuple[str, ...]
+"""A job's kind and arguments, such as a service's name. A new job replaces the last job with the same key."""
+
+
+@dataclass(frozen=True)
+class Job:
+    """A job with its last result or error. Times are Unix seconds, and ``ended`` is 0 while the job runs."""
+
+    began: float
+    ended: float = 0.0
+    result: Any = None
+    error: MeshkitError | None = None
+
+
+class Jobs:
+    """Runs jobs and stores the last job for each key. ``concurrent`` jobs can run, and ``waiting`` more can wait."""
+
+    def __init__(self, world: World, concurrent: int, waiting: int) -> None:
+        self._world = world
+        self._most = concurrent + waiting
+        self._jobs: dict[Key, Job] = {}
+        self._lock = threading.Lock()
+        self._free = threading.BoundedSemaphore(concurrent)
+
+    def start(self, key: Key, work: Callable[[], Any]) -> None:
+        """Start a job, unless it is running already. Raise MeshkitError if too many jobs are waiting."""
+        with self._lock:
+            last = self._jobs.get(key)
+            if last and not last.ended:
+                return
+            ended = sorted((job.ended, each) for each, job in self._jobs.items() if job.ended)
+            if len(self._jobs) - len(ended) >= self._most:
+                raise MeshkitError("too many requests to the clusters are waiting", hint="try again in a minute")
+            for _, old in ended[:-MAX_KEPT]:
+                del self._jobs[old]
+            self._jobs[key] = job = replace(last or Job(0.0), began=self._world.now(), ended=0.0)
+        self._world.touch()
+        threading.Thread(target=self._run, args=(key, job, work), name=" ".join(key), daemon=True).start()
+
+    def get(self, *key: str) -> Job | None:
+        """Return the last job with this key."""
+        with self._lock:
+            return self._jobs.get(key)
+
+    def _run(self, key: Key, job: Job, work: Callable[[], Any]) -> None:
+        with self._free:
+            try:
+                done = replace(job, result=work(), error=None)
+            except MeshkitError as error:
+                done = replace(job, error=error)
+            except Exception as error:  # noqa: BLE001, a bug must not leave the job running
+                done = replace(job, error=MeshkitError(f"internal error: {type(error).__name__}"))
+        with self._lock:
+            self._jobs[key] = replace(done, ended=self._world.now())
+        self._world.touch()
+
+
+COUNT = 10
+INTERVAL_S = 0.2
+
+
+class Actions:
+    """Actions that users can start on the page."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def trace(self, source: str, destination: str) -> Diagnosis:
+        """Trace the path between the mesh probes of two datacenters. This sends a request."""
+        ends = (find_datacenter(self._context, name) for name in (source, destination))
+        return conclude(self._context, Trace(self._context, create_route(*ends))())
+
+    def measure(self, source: str, destination: str) -> ProbeReport:
+        """Probe the path between two datacenters on the layers that need no intention."""
+        layers = (NETWORK, GATEWAY, RPC)
+        spec = ProbeSpec("once", sources=(source,), destinations=(destination,), layers=layers, every_s=INTERVAL_S)
+        plan = targets.resolve_probes(self._context, (spec,))
+        return mesh_runs.run_probes(self._context, plan, runs.RunLength(count=COUNT))
+
+    def write_intention(self, wanted: Intention) -> None:
+        """Write an intention and wait until all datacenters have it."""
+        service_intentions.write(self._context, wanted)

@@ -1,0 +1,263 @@
+"""Create the response to each request of the live page.
+
+The first part of a path selects a view, which renders the current overview. Values that only one view needs are read
+in the background when that view is requested, and buttons start jobs. So a response never waits for a cluster.
+``ClusterPages`` has the views for any clusters, and ``LivePages`` adds those of a federation.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from http import HTTPStatus
+from importlib.resources import files
+from typing import Any, ClassVar, NamedTuple
+
+from meshkit.api.plain_clusters import Connected
+from meshkit.base.events import ignore
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import clients
+from meshkit.mesh.consul.config_entries import ANY, Action, Intention
+from meshkit.report.formatting import format_time
+from meshkit.report.html.markup import Markup, render_page
+from meshkit.ui import live_overview
+from meshkit.ui.background_jobs import Actions, Jobs
+from meshkit.ui.event_history import list_events
+from meshkit.ui.live_overview import Overview
+from meshkit.ui.views import (
+    cluster_views,
+    event_view,
+    overview_view,
+    path_views,
+    release_view,
+    service_views,
+    traffic_map,
+    traffic_views,
+)
+from meshkit.ui.watchers import ClusterWatcher, Watcher
+from meshkit.ui.world import World
+
+# The minimum time between two overviews, in seconds and as a multiple of the time for creating the last overview.
+MIN_AGE_S = 0.2
+SHARE = 10
+
+DETAILS_S = 30.0
+"""Seconds after which values that only one view needs are read again."""
+REQUESTS_S = 5.0
+
+# The maximum numbers of running and of waiting jobs, for actions and for reads.
+ACTIONS = (2, 8)
+READS = (8, 56)
+
+HTML = "text/html; charset=utf-8"
+JSON = "application/json"
+
+
+class ClusterPages:
+    """Creates the responses that need no federation, from the data in a ``World``."""
+
+    sections: ClassVar[Sequence[str]] = ("releases", "clusters", "events")
+    """The views in the navigation, after the overview."""
+
+    def __init__(self, world: World, watcher: ClusterWatcher) -> None:
+        self._world = world
+        self._watcher = watcher
+        self._jobs = Jobs(world, *ACTIONS)
+        self._reads = Jobs(world, *READS)
+        self._lock = threading.Lock()
+        self._overview: Overview | None = None
+        self._due = 0.0
+
+    def wait(self, version: int, timeout_s: float) -> int:
+        """Wait until the data has a newer version, or until the timeout. Return the current version."""
+        return self._world.wait(version, timeout_s)
+
+    def get(self, path: str, query: dict[str, str]) -> Answer:
+        """Return a view, a file or a JSON document. Raise KeyError for unknown paths."""
+        self._world.asked_at = self._world.now()
+        _, kind, name, *arguments = path.split("/")
+        if kind == "api":
+            return Answer(JSON, json.dumps({"overview": live_overview.as_json}[name](self.get_overview())) + "\n")
+        view = _call(self._views()[name], arguments, query)
+        if kind == "view":
+            return Answer(HTML, view)
+        style = "".join(files(__package__).joinpath(each).read_text("utf-8") for each in ("live.css", "map.css"))
+        title = f"{self._world.federation.name or 'clusters'}: {name or 'overview'}"
+        when = f"· {format_time(self._world.now())}"
+        return Answer(HTML, render_page(title, when, "", None, view, extra_style=style))
+
+    def post(self, path: str, body: dict[str, str]) -> Answer:
+        """Start an action, such as a trace. Raise KeyError for unknown paths."""
+        _call(self._starts()[path], [], body)
+        return Answer(JSON, "{}", HTTPStatus.ACCEPTED)
+
+    def get_overview(self) -> Overview:
+        """Return the overview. Requests shortly after each other get the same overview."""
+        with self._lock:
+            began = self._world.now()
+            if self._overview is None or began >= self._due:
+                self._overview = live_overview.create_overview(self._world, self._overview)
+                took_s = self._world.now() - began
+                self._due = began + max(MIN_AGE_S, SHARE * took_s)
+            return self._overview
+
+    def _starts(self) -> dict[str, Callable[..., None]]:
+        """Return the functions that start actions, by path."""
+        return {}
+
+    def _views(self) -> dict[str, Callable[..., Markup]]:
+        """Return the functions that create views, by the first part of the path."""
+        return {
+            "": lambda: overview_view.overview(self.get_overview()),
+            "paths": lambda row, column: path_views.group_view(self.get_overview(), row, column),
+            "path": self._show_path,
+            "clusters": lambda: cluster_views.clusters_view(self.get_overview()),
+            "cluster": lambda name: cluster_views.cluster_view(self.get_overview(), name),
+            "releases": lambda: release_view.releases(self.get_overview()),
+            "events": self._show_events,
+        }
+
+    def _show_events(self) -> Markup:
+        seen = self.get_overview()
+        found = self._read("events", read=self._watcher.read_events)
+        missing = found if isinstance(found, str) else ""
+        return event_view.events(seen, list_events(seen, () if missing else found), missing)
+
+    def _show_path(self, source: str, to: str, since: str = "24h") -> Markup:
+        pair = self._get_pair(source, to)
+        period_s = path_views.PERIODS[since]
+        history = self._read("history", *pair, since, read=partial(self._watcher.read_path, *pair, period_s))
+        jobs = {kind: self._jobs.get(kind, *pair) for kind in ("trace", "probes")}
+        return path_views.path_view(self.get_overview(), pair, since, history, jobs)
+
+    def _get_pair(self, source: str, to: str) -> tuple[str, str]:
+        """Return the names of two datacenters, or raise KeyError if a datacenter is unknown."""
+        clusters = self._world.clusters
+        return clusters[source].name, clusters[to].name
+
+    def _read(self, *key: str, read: Callable[[], Any], every_s: float = DETAILS_S) -> Any:
+        """Return a value that is read in the background, or an explanation while there is no value yet.
+
+        If the value is old, return it and start to read it again.
+        """
+        job = self._reads.get(*key)
+        if job is None or (job.ended and self._world.now() - job.ended > every_s):
+            self._reads.start(key, read)
+        if job is None or (job.result is None and not job.error):
+            return "Reading the clusters."
+        return job.error.message if job.error else job.result
+
+
+class LivePages(ClusterPages):
+    """Adds a federation's services, traffic and actions. ``allow_changes`` lets users write intentions."""
+
+    sections = ("services", *ClusterPages.sections)
+    _watcher: Watcher
+
+    def __init__(self, world: World, watcher: Watcher, actions: Actions, *, allow_changes: bool = False) -> None:
+        super().__init__(world, watcher)
+        self._actions = actions
+        self._allow_changes = allow_changes
+
+    def _starts(self) -> dict[str, Callable[..., None]]:
+        starts: dict[str, Callable[..., None]] = {
+            "/api/drift": self._check_drift,
+            "/api/traces": self._trace,
+            "/api/probes": self._measure,
+        }
+        if self._allow_changes:
+            starts |= {f"/api/{action}": partial(self._write_intention, action) for action in ("allow", "deny")}
+        return starts
+
+    def _views(self) -> dict[str, Callable[..., Markup]]:
+        return {
+            **super()._views(),
+            "map": lambda name: traffic_map.create_cluster_view(self.get_overview(), name),
+            "services": lambda: service_views.services(self.get_overview(), self._read_intentions()),
+            "service": self._show_service,
+            "requests": self._show_requests,
+            "intention": self._show_intention,
+        }
+
+    def _read_intentions(self) -> Sequence[Intention] | str:
+        found: Sequence[Intention] | str = self._read("intentions", read=self._watcher.read_intentions)
+        return found
+
+    def _show_service(self, name: str) -> Markup:
+        seen = self.get_overview()
+        places = service_views.find_places(seen)[name]
+        instances = self._read("instances", name, read=partial(self._watcher.read_instances, name, places))
+        return service_views.service(seen, name, self._read_intentions(), instances)
+
+    def _show_requests(self, service: str, since: str = "5m") -> Markup:
+        read = partial(self._watcher.read_requests, service, traffic_views.PERIODS[since])
+        found = self._read("requests", service, since, read=read, every_s=REQUESTS_S)
+        return traffic_views.requests_view(service, since, found)
+
+    def _show_intention(self, action: str, source: str, destination: str) -> Markup:
+        wanted = self._get_intention(action, source, destination)
+        job = self._jobs.get("intention", source, destination)
+        now = self._world.now()
+        allowed = self._allow_changes
+        return service_views.intention(wanted, self._read_intentions(), job, now, allow_changes=allowed)
+
+    def _get_intention(self, action: str, source: str, destination: str) -> Intention:
+        """Return an intention between two services, or raise KeyError if a service is unknown."""
+        actions: dict[str, Action] = {"allow": "allow", "deny": "deny"}
+        known = {ANY, *service_views.find_places(self.get_overview())}
+        if not {source, destination} <= known:
+            raise KeyError(source, destination)
+        return Intention(source, destination, actions[action])
+
+    def _check_drift(self, cluster: str) -> None:
+        self._get_pair(cluster, cluster)
+        self._jobs.start(("drift", cluster), partial(self._watcher.read_drift, cluster))
+
+    def _trace(self, source: str, to: str) -> None:
+        pair = self._get_pair(source, to)
+        self._jobs.start(("trace", *pair), partial(self._actions.trace, *pair))
+
+    def _write_intention(self, action: str, source: str, destination: str) -> None:
+        wanted = self._get_intention(action, source, destination)
+        self._jobs.start(("intention", source, destination), partial(self._write, wanted))
+
+    def _write(self, wanted: Intention) -> Intention:
+        self._actions.write_intention(wanted)
+        self._reads.start(("intentions",), self._watcher.read_intentions)
+        return wanted
+
+    def _measure(self, source: str, to: str) -> None:
+        pair = self._get_pair(source, to)
+        self._jobs.start(("probes", *pair), partial(self._actions.measure, *pair))
+
+
+def _call(function: Callable[..., Any], arguments: Sequence[str], options: Mapping[str, str]) -> Any:
+    """Call a function with values from a request. Raise KeyError if the values don't match its parameters."""
+    try:
+        inspect.signature(function).bind(*arguments, **options)
+    except TypeError as error:
+        raise KeyError(str(error)) from error
+    return function(*arguments, **options)
+
+
+class Answer(NamedTuple):
+    """An HTTP response. ``kind`` is its content type."""
+
+    kind: str
+    body: str
+    status: int = HTTPStatus.OK
+
+
+def create_plain_pages(found: Connected, selection: str) -> tuple[ClusterPages, ClusterWatcher]:
+    """Return the pages and their watcher. Include unreachable clusters, because they can recover."""
+    session = replace(found.session, clusters=found.clusters, kube=clients.open_on_use(found.clusters), observe=ignore)
+    shown = tuple(Datacenter(c.name, c.context, namespace=c.namespace, platform=c.platform) for c in found.clusters)
+    world = World(Federation("", shown), selection=selection)
+    for cluster in found.clusters:
+        world.update(cluster.name, region=cluster.tags["region"])
+    watcher = ClusterWatcher(world, session)
+    return ClusterPages(world, watcher), watcher
