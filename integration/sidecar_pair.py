@@ -40,7 +40,7 @@ def call(lab: Lab, context: str) -> str:
 if __name__ == "__main__":
     from bench import sidecars
 
-    from meshkit.cli.options import ExistingFederation
+    from meshkit.cli.shared_options import ExistingFederation
 
     with ExistingFederation().open(timeout_s=300) as opened:
         if both := [opened.get_cluster(name) for name in sys.argv[1:]]:

@@ -41,7 +41,7 @@ _MODULES = {
     "api.fleet": "Fleet",
     "api.infrastructure": "ProvisionResult",
     "api.mesh": "Mesh",
-    "api.results": "CheckReport ExposedService NamespaceProxies Result",
+    "api.operation_results": "CheckReport ExposedService NamespaceProxies Result",
     "mesh.consul.config_entries": "Intention",
     "deploy.outcomes": "HistoryEntry ReleaseStatus Rollout",
     "base.errors": "MeshkitError UnreachableError UsageError",
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
     from meshkit.api.fleet import Fleet
     from meshkit.api.infrastructure import ProvisionResult
     from meshkit.api.mesh import Mesh
-    from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result
+    from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.base.errors import MeshkitError, UnreachableError, UsageError
     from meshkit.base.events import Event
     from meshkit.base.model.federation_state import Candidate, FederationState

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from meshkit.api import federations
-from meshkit.api.results import Result
+from meshkit.api.operation_results import Result
 from meshkit.base.config.problem import Problem
 from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from meshkit.api import exposing, rotations
-from meshkit.api.results import IncompleteError, Result
+from meshkit.api.operation_results import IncompleteError, Result
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.files.spool import split

@@ -1,23 +1,32 @@
-"""Create, list and delete exposures."""
+"""Create, change and delete exposures, and the settings of the proxies that carry them.
+
+Exposures and settings are part of the federation's desired state. Each operation first creates a context with the
+new desired state, which changes nothing. It checks that the clusters would admit the proxies, and asks before callers
+lose anything. ``_store`` then plans the change, publishes the desired state, and updates the proxies. It waits only
+for the namespaces that the operation concerns, because others may be broken.
+
+``federate`` adds the entries of mesh.yaml with ``add_requests``, and updates all proxies with ``add_step``.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, partial
 
-from meshkit.api import discovery, proxy_tuning
-from meshkit.api.results import Result
-from meshkit.base.config import tags
+from meshkit.api import discovery
+from meshkit.api.operation_results import NamespaceProxies, Result
+from meshkit.base.config import proxy_settings, tags
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Note, ignore
-from meshkit.base.model.exposure import ExposeRequest, Exposure, Place
+from meshkit.base.model.exposure import DEFAULT, ExposeRequest, Exposure, Place, ProxySettings
+from meshkit.base.model.federation import Federation
 from meshkit.clusters import selection
 from meshkit.clusters.steps import Step
 from meshkit.mesh.federation import lock, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.context import Context, find_datacenter
-from meshkit.services.exports import installation, removal
+from meshkit.services.exports import installation, reader, removal
 from meshkit.services.exports import verification as export_verification
 from meshkit.services.expose import (
     admission,
@@ -54,8 +63,8 @@ def add_requests(caller: Caller, context: Context, requests: Sequence[ExposeRequ
     for each in context.federation.exposures:
         for text in headless.describe_changes(known.get(each.name), each):
             context.observe(Note(text))
-    context = proxy_tuning.add_entries(context, before.proxy_entries)
-    admission.check(context, proxy_tuning.find_changed(before, context.federation))
+    context = add_proxy_entries(context, before.proxy_entries)
+    admission.check(context, find_changed_proxies(before, context.federation))
     for text in (text for each in added.values() for text in options.find_ineffective(each)):
         context.observe(Note(text))
     return context, [each for each in context.federation.exposures if each.name in added]
@@ -87,7 +96,7 @@ def expose(caller: Caller, opened: Context, request: ExposeRequest, *, dry_run: 
     named = exposures.find_named_places(context, request, find)
     for place in sorted(named if namespaces.list_present(context, new.callers) else {*named, *new.callers}):
         exposures.check_namespace(context, place)
-    context = proxy_tuning.change(context, named, request.proxy_settings)
+    context = change_proxy_settings(context, named, request.proxy_settings)
     parts = (
         f"{new}: {', '.join(f'{port.port}/{port.protocol}' for port in new.ports)}",
         *(f"host in {each.datacenter}: {each.host}" for each in new.sources if each.host),
@@ -132,9 +141,9 @@ def verify(context: Context, name: str) -> Result:
 def set_proxies(opened: Context, texts: Sequence[str], settings: Sequence[str], *, dry_run: bool) -> Result:
     """Change the settings of the proxies in these namespaces, which don't need to have proxies yet."""
     if not texts or not settings:
-        raise UsageError("expected a namespace and a setting", f"follow this example: {proxy_tuning.EXAMPLE}")
-    places = {proxy_tuning.parse_place(opened, text) for text in texts}
-    context = proxy_tuning.change(opened, places, settings)
+        raise UsageError("expected a namespace and a setting", f"follow this example: {SETTINGS_EXAMPLE}")
+    places = {_parse_place(opened, text) for text in texts}
+    context = change_proxy_settings(opened, places, settings)
     used = places & {*find_places(context.federation.all_exposures)}
     for place in sorted(places - used):
         if place in (each.place for each in context.federation.proxies):  # a reset needs no namespace
@@ -230,3 +239,65 @@ def find_tagged(caller: Caller, context: Context, selectors: Sequence[str]) -> l
     names = [dc.name for dc in context.clusters if dc.context in contexts]
     caller.say(f"datacenters with {','.join(selectors)}: {', '.join(names) or 'none'}")
     return names
+
+
+SETTINGS_EXAMPLE = "meshkit expose proxies aks/shop --set cpuLimit=1"
+
+
+def _parse_place(context: Context, text: str) -> Place:
+    """Parse ``CLUSTER/NAMESPACE``, or raise UsageError."""
+    cluster, _, namespace = text.partition("/")
+    if not exposures.LABEL.fullmatch(namespace):
+        raise UsageError(
+            f"invalid namespace {text!r}: expected CLUSTER/NAMESPACE", f"follow this example: {SETTINGS_EXAMPLE}"
+        )
+    return Place(find_datacenter(context, cluster).name, namespace)
+
+
+def change_proxy_settings(context: Context, places: Iterable[Place], texts: Sequence[str]) -> Context:
+    """Return a context whose namespaces have these ``KEY=VALUE`` settings, or raise UsageError. Change nothing."""
+    known = {each.place: each for each in context.federation.proxies}
+    for place in places:
+        known[place] = proxy_settings.update(context.federation.get_proxy_settings(place), texts)
+    kept = tuple(known[place] for place in sorted(known) if proxy_settings.describe(known[place]))
+    return replace(context, federation=replace(context.federation, proxies=kept))
+
+
+def add_proxy_entries(context: Context, entries: Mapping[str, Sequence[str]]) -> Context:
+    """Return a context with the ``proxies`` of a mesh.yaml. An entry replaces all settings of its namespace."""
+    defaults = [f"{key}={DEFAULT}" for key in proxy_settings.SETTINGS]
+    for text, settings in entries.items():
+        try:
+            context = change_proxy_settings(context, [_parse_place(context, text)], [*defaults, *settings])
+        except UsageError as error:
+            error.add_note(f"this is about the entry {text!r} of proxies in mesh.yaml")
+            raise
+    return context
+
+
+def find_changed_proxies(before: Federation, after: Federation) -> list[Place]:
+    """Return the namespaces with proxies that are new, or whose settings differ."""
+    known = find_places(before.all_exposures)
+    return [
+        place
+        for place in find_places(after.all_exposures)
+        if place not in known or before.get_proxy_settings(place) != after.get_proxy_settings(place)
+    ]
+
+
+def list_proxy_settings(context: Context, namespaces: Sequence[str]) -> tuple[NamespaceProxies, ...]:
+    """Return the settings of these namespaces, or of all that have proxies or settings."""
+    federation = reader.add_exports(context).federation
+    places = {_parse_place(context, text) for text in namespaces}
+    places = places or {*find_places(federation.all_exposures), *(each.place for each in federation.proxies)}
+
+    def describe(settings: ProxySettings) -> NamespaceProxies:
+        used = (each for each in federation.services if settings.place in (*each.servers, *each.callers))
+        return NamespaceProxies(
+            str(settings.place),
+            tuple(exposures.get_label(federation, each) for each in used),
+            proxy_settings.describe_applied(settings),
+            proxy_settings.describe(settings),
+        )
+
+    return tuple(describe(federation.get_proxy_settings(place)) for place in sorted(places))

@@ -1,16 +1,25 @@
-"""Create, update and render federations."""
+"""Create, update and render federations.
+
+``federate_request`` merges the arguments, mesh.yaml and the stored state into the desired state. ``federate`` then
+completes it from the clusters, and shows the clusters and all that the update deletes. The user must confirm
+deletions, wider access, and clusters that a tag or a guess has selected. Only then does the run lock the federation
+and run its steps. A dry run calls only the plans of the same steps, and ``render`` returns the objects instead.
+
+The run also tests that Consul refuses requests without a token. It reports a hole at its end and doesn't stop for
+one, because the run also limits who can reach the servers.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Any
 
-from meshkit.api import exposing, leaks, widenings
-from meshkit.api.anonymous_tests import AnonymousTests
-from meshkit.api.results import Result
-from meshkit.base.errors import MeshkitError
+from meshkit.api import consul_upgrades, discovery, exposing, widenings
+from meshkit.api.operation_results import Result
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
 from meshkit.base.events import Note, ignore
 from meshkit.base.kubernetes import create_namespace
 from meshkit.base.model.changes import Change, StepResult
@@ -20,19 +29,24 @@ from meshkit.base.model.federation import Datacenter, Federation
 from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
 from meshkit.clusters import clients, deletion_plans
 from meshkit.clusters.concurrent_calls import call_together
+from meshkit.clusters.steps import Step
 from meshkit.clusters.wrappers import shared_reads
-from meshkit.mesh.federation import deadlines, lock, node_loss, runner, shared_state
+from meshkit.mesh.checks import check
+from meshkit.mesh.checks.anonymous_access import CHECKS, Answer, TestedState
+from meshkit.mesh.federation import anonymous_access, deadlines, lock, node_loss, observe, runner, shared_state
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.charts.choice import get_chart
 from meshkit.mesh.federation.context import Context
-from meshkit.mesh.federation.desired import defaults
+from meshkit.mesh.federation.desired import defaults, desired_state
 from meshkit.mesh.federation.desired.desired_state import DesiredState
+from meshkit.mesh.federation.desired.merge import switch_exports, switch_observer
 from meshkit.mesh.federation.gitops import rendering
 from meshkit.mesh.federation.gitops.rendering import RenderedDatacenter
 from meshkit.mesh.federation.install import dropped_objects, releases
 from meshkit.mesh.federation.removal import leftovers, teardown
 from meshkit.mesh.federation.runner import STEPS
-from meshkit.mesh.federation.steps import trust
+from meshkit.mesh.federation.steps import trust, verify
+from meshkit.mesh.federation.upgrade import route
 from meshkit.mesh.federation.upgrade.plan import keep_release_series
 from meshkit.probes.control import regions
 from meshkit.report import formatting, plan_output
@@ -41,6 +55,51 @@ from meshkit.services.expose import namespaces, proxy_config, proxy_objects, ver
 from meshkit.services.observer import installation as observer_installation
 from meshkit.services.observer import removal as observer_removal
 from meshkit.services.observer import workloads as observer_workloads
+
+
+@dataclass(frozen=True)
+class FederateRequest:
+    """The arguments of ``federate_request``. ``shared`` is the passphrase for sharing the CA key."""
+
+    clusters: Sequence[str]
+    file: str
+    name: str
+    tags: Sequence[str]
+    gitops: bool
+    dns: bool
+    shared: bytes | None = field(repr=False)
+    canary: str
+    parallel: int
+    settings: Mapping[str, Any]
+    service_exports: bool | None = None
+    observer: bool | None = None
+
+
+def federate_request(caller: Caller, request: FederateRequest, *, dry_run: bool) -> Result:
+    """Join the clusters, or return the plan."""
+    found = _read_desired_state(caller, request)
+    return federate(
+        caller,
+        found,
+        canary=request.canary,
+        parallel=request.parallel,
+        shared=request.shared,
+        is_ambiguous=bool(request.tags or found.guessed),
+        dry_run=dry_run,
+    )
+
+
+def _read_desired_state(caller: Caller, request: FederateRequest) -> DesiredState:
+    if request.tags and (request.file or request.clusters):
+        raise UsageError("--tag can't be combined with clusters or --file", "list all tags: meshkit discover")
+    clusters = request.clusters
+    if request.tags:
+        clusters = discovery.find_contexts(caller, request.tags, request.name, request.settings)
+    found = desired_state.read(caller, clusters, request.file, request.name, request.settings)
+    wanted = found.federation
+    wanted = replace(wanted, gitops=request.gitops or wanted.gitops, dns=request.dns or wanted.dns)
+    wanted = switch_observer(wanted, is_wanted=request.observer)
+    return replace(found, federation=switch_exports(wanted, is_wanted=request.service_exports))
 
 
 def federate(  # noqa: PLR0913 - the options of the command
@@ -83,7 +142,7 @@ def federate(  # noqa: PLR0913 - the options of the command
 
         deletion_plans.approve(context, deletions, ask)
         if dry_run:
-            planned = runner.run_dry(context, exposing.add_step(context, leaks.add_step(context, STEPS)))
+            planned = runner.run_dry(context, exposing.add_step(context, consul_upgrades.add_leak_step(context, STEPS)))
             return Result(
                 context.federation, (*deletion_plans.create_steps(deletions), *widenings.create_steps(wider), *planned)
             )
@@ -163,7 +222,7 @@ def _run(context: Context, shared: bytes | None, tests: AnonymousTests) -> Resul
         node_loss.watch(held) as locked,
     ):
         run = runner.run_again if context.state.ca_certificate() else runner.run
-        results = run(locked, exposing.add_step(locked, leaks.add_step(locked, tests.add_to(STEPS))))
+        results = run(locked, exposing.add_step(locked, consul_upgrades.add_leak_step(locked, tests.add_to(STEPS))))
         if shared:
             shared_state.share_ca_key(locked, context.state.export_ca(shared))
             context.observe(Note("stored the encrypted CA key in this cluster", context.federation.primary.name))
@@ -214,3 +273,37 @@ def _add_proxies(federation: Federation, one: RenderedDatacenter) -> RenderedDat
     if federation.observer:
         shared += observer_workloads.create_all(federation, one.datacenter)
     return replace(one, objects=(*one.objects, *shared, *objects))
+
+
+class AnonymousTests:
+    """The tests of one run."""
+
+    def __init__(self) -> None:
+        self._answers: tuple[Answer, ...] = ()
+
+    def add_to(self, steps: Sequence[Step[Context]]) -> list[Step[Context]]:
+        """Return the steps with a ``verify`` that runs the tests while it waits for its own requests."""
+        act = partial(verify.act, meanwhile=self._send)
+        return [replace(step, act=act) if step.name == verify.TASK else step for step in steps]
+
+    def report(self, context: Context) -> None:
+        """Warn of the tests without a clear answer, and raise MeshkitError if a server has accepted a request."""
+        for name, error in {each.datacenter: each.error for each in self._answers if each.error}.items():
+            hint = error.hint or "repeat the tests: meshkit check"
+            context.observe(Note(f"warning: can't test that Consul requires a token: {error.text}; {hint}", name))
+        if not any(each.is_accepted for each in self._answers):
+            return
+        errors = self._create_errors(context)
+        failure = errors[0] if len(errors) == 1 else CombinedError("Consul accepts requests without a token", errors)
+        failure.add_note("federate has made all its changes, and requests pass between all datacenters")
+        raise failure
+
+    def _send(self, context: Context) -> None:
+        self._answers = anonymous_access.read_answers(context)
+
+    def _create_errors(self, context: Context) -> tuple[MeshkitError, ...]:
+        state = observe.observe(context)
+        state = replace(state, datacenters=tuple(route.add_hint(context.federation, dc) for dc in state.datacenters))
+        accepted = tuple(each for each in self._answers if each.is_accepted)
+        results = check.run(TestedState(**vars(state), answers=accepted), CHECKS)
+        return tuple(MeshkitError(each.detail, each.hint, code=each.code) for each in results if each.verdict == "fail")

@@ -8,8 +8,8 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
 
-from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.api.mesh import Mesh, Timing
+from meshkit.api.python_arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.base.config import duration
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Event, ignore
@@ -19,9 +19,9 @@ from meshkit.base.process.invocation import Invocation
 
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult
+    from meshkit.api.operation_results import Result
     from meshkit.api.plain_clusters import ClusterChoice
     from meshkit.api.release_access import ReleaseChoice
-    from meshkit.api.results import Result
     from meshkit.base.model.federation_state import FederationState
     from meshkit.deploy.outcomes import HistoryEntry, ReleaseStatus, Rollout
     from meshkit.diagnosis.trace.engine.result import Diagnosis
@@ -161,11 +161,11 @@ class Fleet:
 
         Pass clusters as ``CONTEXT`` or ``NAME=CONTEXT``, or a mesh.yaml, or tags. ``share_ca_key`` is a passphrase.
         """
-        from meshkit.api import federate_requests
+        from meshkit.api import federations
 
         if unknown := sorted(settings.keys() - Settings.__optional_keys__):
             raise TypeError(f"Fleet.federate() got an unexpected keyword argument {unknown[0]!r}")
-        request = federate_requests.FederateRequest(
+        request = federations.FederateRequest(
             clusters=as_texts(clusters),
             file=os.fspath(file),
             name=name,
@@ -180,7 +180,7 @@ class Fleet:
             settings=settings,
         )
         with self._attend() as caller:
-            return federate_requests.federate(caller, request, dry_run=dry_run)
+            return federations.federate_request(caller, request, dry_run=dry_run)
 
     def deploy(
         self,

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal, TypedDict, Unpack
 
-from meshkit.api.arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
+from meshkit.api.python_arguments import Duration, File, Load, Passphrase, as_bytes, as_pairs, as_texts
 from meshkit.base import denials
 from meshkit.base.config.duration import parse_option
 from meshkit.base.model.exposure import ExposeRequest, Jwt
@@ -16,7 +16,7 @@ from meshkit.base.model.federation_state import FederationState
 from meshkit.mesh.consul.config_entries import Action, Intention
 
 if TYPE_CHECKING:
-    from meshkit.api.results import CheckReport, ExposedService, NamespaceProxies, Result
+    from meshkit.api.operation_results import CheckReport, ExposedService, NamespaceProxies, Result
     from meshkit.clusters.steps import Step
     from meshkit.diagnosis.connectivity.results import ConnectivityReport
     from meshkit.diagnosis.trace.engine.result import Diagnosis
@@ -51,17 +51,17 @@ class Mesh:
 
     def status(self) -> FederationState:
         """Return the state of datacenters and links, and all problems. An unreachable cluster is one of these."""
-        from meshkit.api import health
+        from meshkit.api import health_reports
 
         with self._read() as (_, context):
-            return health.read_status(context)
+            return health_reports.read_status(context)
 
     def check(self, *, deep: bool = False) -> CheckReport:
         """Run the health checks. ``deep`` also traces all paths and checks every service."""
         if deep:
-            from meshkit.api.doctor import examine
+            from meshkit.api.deep_checks import examine
         else:
-            from meshkit.api.health import check as examine
+            from meshkit.api.health_reports import check as examine
 
         with self._read(partial=deep) as (_, context):
             return examine(context)
@@ -71,11 +71,11 @@ class Mesh:
 
         ``file`` is a new file, or a directory, for a report without secrets.
         """
-        from meshkit.api.connectivity import procedure
+        from meshkit.api import connectivity_runs
 
         target = Path(file) if file else None
         with self._attend() as caller:
-            return procedure.run(caller, self._choice, as_texts(datacenters), target, dry_run=dry_run)
+            return connectivity_runs.run(caller, self._choice, as_texts(datacenters), target, dry_run=dry_run)
 
     def trace(
         self,
@@ -162,10 +162,10 @@ class Mesh:
 
     def exposures(self) -> tuple[ExposedService, ...]:
         """Return the exposed Services with their current states."""
-        from meshkit.api import exposure_list
+        from meshkit.api import exposure_listing
 
         with self._read() as (_, context):
-            return exposure_list.list_services(context)
+            return exposure_listing.list_services(context)
 
     def verify_exposure(self, name: str = "") -> Result:
         """Send a request from each calling namespace of an exposure (default: all), and test its isolation again."""
@@ -176,10 +176,10 @@ class Mesh:
 
     def proxies(self, *namespaces: str) -> tuple[NamespaceProxies, ...]:
         """Return the settings of the proxies in each ``CLUSTER/NAMESPACE`` (default: all with proxies or settings)."""
-        from meshkit.api import proxy_tuning
+        from meshkit.api import exposing
 
         with self._read(partial=True) as (_, context):
-            return proxy_tuning.list_settings(context, as_texts(namespaces))
+            return exposing.list_proxy_settings(context, as_texts(namespaces))
 
     def set_proxies(
         self, *namespaces: str, settings: Mapping[str, str | float] | Sequence[str], dry_run: bool = False
@@ -220,31 +220,31 @@ class Mesh:
         price_file: File = "",
     ) -> TrafficReport:
         """Measure the traffic of an exposure (default: all). ``prices`` are US dollars per GiB by sending cluster."""
-        from meshkit.api import traffic
+        from meshkit.api import traffic_queries
         from meshkit.services.expose.prices import load
 
-        window_s = parse_option("--for", duration, traffic.MIN_WINDOW_S, traffic.MAX_WINDOW_S)
+        window_s = parse_option("--for", duration, traffic_queries.MIN_WINDOW_S, traffic_queries.MAX_WINDOW_S)
         with self._read(partial=True) as (caller, context):
             known = load(context.federation, os.fspath(price_file), as_pairs(prices))
-            return traffic.measure(caller, context, service, window_s, known)
+            return traffic_queries.measure(caller, context, service, window_s, known)
 
     def requests(self, service: str = "", *, since: Duration = "5m") -> RequestReport:
         """Return the recent failed, abandoned and slow requests of an exposure (default: all), and what they share."""
-        from meshkit.api import traffic_requests
+        from meshkit.api import traffic_queries
 
-        since_s = traffic_requests.parse_since(since)
+        since_s = traffic_queries.parse_since(since)
         with self._read(partial=True) as (_, context):
-            return traffic_requests.read(context, service, since_s)
+            return traffic_queries.read_requests(context, service, since_s)
 
     def follow_requests(
         self, service: str = "", *, on_report: Callable[[RequestReport], object], since: Duration = "5m"
     ) -> None:
         """Call ``on_report`` every few seconds with the new requests, until it raises an exception."""
-        from meshkit.api import traffic_requests
+        from meshkit.api import traffic_queries
 
-        since_s = traffic_requests.parse_since(since)
+        since_s = traffic_queries.parse_since(since)
         with self._read(partial=True) as (_, context):
-            traffic_requests.follow(context, service, since_s, on_report)
+            traffic_queries.follow_requests(context, service, since_s, on_report)
 
     def probe(
         self,
@@ -415,12 +415,12 @@ class Mesh:
         dry_run: bool = False,
     ) -> Result:
         """Check the federation, save a backup, and upgrade Consul in one group of datacenters after the other."""
-        from meshkit.api import upgrades
+        from meshkit.api import consul_upgrades
 
         with self._connect() as (caller, opened):
             context = opened.with_order(canary, parallel)
-            target = upgrades.find_target(context, consul_version, chart_version, os.fspath(chart))
-            return upgrades.upgrade(caller, context, target, force=force, dry_run=dry_run)
+            target = consul_upgrades.find_target(context, consul_version, chart_version, os.fspath(chart))
+            return consul_upgrades.upgrade(caller, context, target, force=force, dry_run=dry_run)
 
     def promote(
         self,
@@ -453,12 +453,12 @@ class Mesh:
 
         Raise IncompleteError if a secret of theirs stays valid, unless ``keep_secrets`` is set.
         """
-        from meshkit.api import former_primaries, removals, rotations
+        from meshkit.api import removals, rotations
 
         with self._connect() as (caller, context):
-            if former := former_primaries.find(context.federation, as_texts(datacenters)):
+            if former := removals.find_former_primary(context.federation, as_texts(datacenters)):
                 skipped = as_texts(skip)
-                return former_primaries.leave(
+                return removals.remove_former_primary(
                     caller, context, former, skip=skipped, skip_unreachable=skip_unreachable, dry_run=dry_run
                 )
             result = removals.leave(
@@ -494,12 +494,14 @@ class Mesh:
         *,
         dry_run: bool,
     ) -> Result:
-        from meshkit.api import results, steering
+        from meshkit.api import operation_results, traffic_steering
         from meshkit.mesh.federation import runner
 
         with self._connect_for_exposures() as (_, context):
-            steps = get_steps(steering.prepare(context, service, datacenter))
-            return results.Result(context.federation, (runner.run_dry if dry_run else runner.run)(context, steps))
+            steps = get_steps(traffic_steering.prepare(context, service, datacenter))
+            return operation_results.Result(
+                context.federation, (runner.run_dry if dry_run else runner.run)(context, steps)
+            )
 
     def _set_intention(self, source: str, destination: str, action: Action | None, *, dry_run: bool) -> bool:
         from meshkit.mesh.federation.config_entries import service_intentions

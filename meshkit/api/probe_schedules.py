@@ -8,7 +8,7 @@ from dataclasses import replace
 from functools import cache, partial
 
 from meshkit.api.exposure_probes import entries, single_runs
-from meshkit.api.results import Result
+from meshkit.api.operation_results import Result
 from meshkit.base.compatibility.command_line import create_notifier
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult

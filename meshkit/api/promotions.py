@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from meshkit.api import backups, exposing, removals, rotations
-from meshkit.api.results import Result
+from meshkit.api.operation_results import Result
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model.changes import Change, StepResult

@@ -1,13 +1,21 @@
-"""Run ``meshkit up``: create the clusters of a mesh.yaml, join them and install the applications."""
+"""Run ``meshkit up``: create the clusters of a mesh.yaml, join them and install the applications.
+
+Clusters cost money from their creation. So ``bring_up`` first refuses all that a later stage would refuse: an invalid
+application or desired state, a missing quota, and the replacement of the primary's cluster. It then asks for
+confirmation, deletes and creates clusters, runs ``federate``, and installs the entries of the key ``applications``.
+Each stage compares before it changes anything, so the same command continues an interrupted run.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from meshkit.api import deprovisioning, federations, infrastructure, mesh_applications, widenings
+from meshkit.api import deployments, deprovisioning, federations, infrastructure, widenings
+from meshkit.api.demo import digits
 from meshkit.api.deprovisioning import Removal
 from meshkit.api.infrastructure import ProvisionResult
+from meshkit.api.release_access import ReleaseChoice
 from meshkit.base.errors import UsageError
 from meshkit.base.model.changes import Change
 from meshkit.base.model.deletions import format_deletions
@@ -15,9 +23,11 @@ from meshkit.base.model.exposure import NONE
 from meshkit.base.model.federation import Federation
 from meshkit.clusters import clients
 from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.deploy import app_yaml
 from meshkit.mesh.federation.caller import Caller
 from meshkit.mesh.federation.desired import defaults, desired_state
-from meshkit.mesh.federation.mesh_yaml.build import MeshFile
+from meshkit.mesh.federation.desired.lookup import FederationChoice
+from meshkit.mesh.federation.mesh_yaml.build import DIGITS, MeshFile
 from meshkit.mesh.federation.state.state_directory import State
 from meshkit.provision import contexts
 from meshkit.provision.clouds import LAB
@@ -47,7 +57,7 @@ def provision(caller: Caller, file: str, options: Options) -> ProvisionResult:
 def bring_up(caller: Caller, described: MeshFile, file: str, options: Options) -> ProvisionResult:
     """Check everything, ask for confirmation, and make the changes. ``file`` is the name in messages."""
     wanted = described.federation
-    mesh_applications.check(described)
+    check_applications(described)
     theirs = tuple(dc for dc in wanted.datacenters if dc.name not in described.clusters)
     for kube in clients.open_clusters(theirs).values():
         kube.version()
@@ -146,7 +156,7 @@ def _preview(
         changes = _federate(caller, desired_state.from_file(caller, described, file), dry_run=True)
     else:
         changes = (Change("create", f"federation {wanted.name} of {', '.join(wanted.contexts)}"), *wider)
-    return (*changes, *mesh_applications.preview(described))
+    return (*changes, *preview_applications(described))
 
 
 def _delete_clusters(
@@ -174,8 +184,8 @@ def _install(
     changes = _federate(caller, found, dry_run=False)
     if sum(each.action == "create" for each in result.clusters) == len(found.federation.datacenters):
         unattended = replace(caller, confirm=lambda _: None)  # new clusters have nothing to lose
-        caller = unattended if mesh_applications.is_within_federation(described) else caller
-    installed, verified = mesh_applications.install(caller, described)
+        caller = unattended if has_only_own_applications(described) else caller
+    installed, verified = install_applications(caller, described)
     mesh = ("requests cross the mesh between all datacenters",) if found.federation.pairs else ()
     return replace(result, changes=(*changes, *installed), verified=(*mesh, *verified))
 
@@ -183,3 +193,42 @@ def _install(
 def _federate(caller: Caller, found: desired_state.DesiredState, *, dry_run: bool) -> tuple[Change, ...]:
     done = federations.federate(caller, found, canary="", parallel=1, shared=None, is_ambiguous=False, dry_run=dry_run)
     return done.changes
+
+
+def check_applications(described: MeshFile) -> None:
+    """Raise UsageError for an invalid application, without contacting a cluster."""
+    if len(described.digits) == 1:
+        raise UsageError(f"the application {DIGITS} needs two datacenters", hint="add a datacenter to the file")
+    for path in described.applications:
+        app_yaml.load(path)
+
+
+def has_only_own_applications(described: MeshFile) -> bool:
+    """Return whether the applications can change only the file's own clusters."""
+    own = set(described.federation.contexts.values())
+    return all(not app.tags and own.issuperset(app.contexts) for app in map(app_yaml.load, described.applications))
+
+
+def preview_applications(described: MeshFile) -> tuple[Change, ...]:
+    """Return an entry of the plan for each application."""
+    names = (*([DIGITS] if described.digits else []), *described.applications)
+    return tuple(Change("verify", f"application {name}", why="installed or updated if necessary") for name in names)
+
+
+def install_applications(caller: Caller, described: MeshFile) -> tuple[list[Change], list[str]]:
+    """Install or update the applications. Return the changes, and a line for each verification."""
+    changes = list[Change]()
+    verified = list[str]()
+    if described.digits:
+        with caller.connect(*FederationChoice(described.federation.name).find(caller)) as context:
+            here, there = map(context.get_cluster, described.digits)
+            changes += digits.install(caller, context, here, there)
+            verified.append(digits.verify(context, here, there))
+    wanted = described.federation
+    for path in described.applications:
+        app = app_yaml.load(path)
+        contexts = () if app.contexts or app.tags else tuple(wanted.contexts.values())
+        choice = ReleaseChoice(contexts=contexts, federation=app.federation or wanted.name)
+        for each in deployments.deploy(caller, choice, deployments.DeployRequest(file=str(path)), dry_run=False):
+            changes += [Change("update", f"Helm release {each.name}", cluster) for cluster in each.changed]
+    return changes, verified

@@ -82,6 +82,6 @@ class Access:
 
     def measure_latency(self, sources: Sequence[PlainCluster], destination: str, via: str) -> dict[str, float]:
         """Return the median round trips to the cluster of a context."""
-        from meshkit.api import latencies
+        from meshkit.api import placement_latencies
 
-        return latencies.measure(self._caller, self.choice.federation, sources, destination, via)
+        return placement_latencies.measure(self._caller, self.choice.federation, sources, destination, via)

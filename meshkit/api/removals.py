@@ -1,22 +1,34 @@
-"""Remove datacenters or a whole federation, after a confirmation."""
+"""Remove datacenters or a whole federation, after a confirmation.
+
+``leave`` and ``destroy`` first list all that they delete, and what happens to the users' Services. A dry run returns
+that list. A real run deletes only after the user has confirmed it. A skipped cluster keeps Consul, its data and
+copies of the federation's secrets. So ``leave`` replaces these secrets afterwards, unless the user wants to keep them.
+
+A primary that was replaced while it was unreachable is no longer a datacenter. The federation has only a record of
+it, without a context. ``remove_former_primary`` finds its cluster by the marker, and deletes Consul and the record.
+"""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Collection, Sequence
+from dataclasses import replace
 from functools import partial
 
 from meshkit.api import exposing, rotations
-from meshkit.api.results import Result
-from meshkit.base.errors import UsageError
+from meshkit.api.operation_results import Result
+from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.base.events import Message, Note
 from meshkit.base.model.changes import Change, StepResult
 from meshkit.base.model.deletions import Deletion
 from meshkit.base.model.exposure import Exposure, Place
-from meshkit.base.model.federation import Datacenter
-from meshkit.clusters import deletion_plans
-from meshkit.mesh.federation import lock, runner
-from meshkit.mesh.federation.caller import Confirm
+from meshkit.base.model.federation import Datacenter, Federation
+from meshkit.clusters import clients, deletion_plans
+from meshkit.clusters.backends.kubeconfig_entries import read_contexts
+from meshkit.mesh.federation import lock, primary_guards, runner, shared_state
+from meshkit.mesh.federation.caller import Caller, Confirm
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.desired import discover
 from meshkit.mesh.federation.removal import datacenter_removal, deleted_data, leftovers, teardown
 from meshkit.report.plan_output import describe_change
 from meshkit.services.exports import reader, removal
@@ -45,7 +57,7 @@ def destroy(
     names = tuple(dc.name for dc in removed)
     deletions = _list_deletions(context, removed)
     changes = [Change("delete", f"{SECRETS} on this machine", why="can't be undone")] if shown else []
-    services = plan_services(context, removed, dry_run=dry_run)
+    services = _plan_services(context, removed, dry_run=dry_run)
     result = Result(context.federation, (*create_plan(removed, deletions, changes), services), datacenters=names)
     if dry_run:
         teardown.check_removal(context, removed)
@@ -60,7 +72,7 @@ def destroy(
         lock.held(context, with_lease=with_lease, during_promotion=True, leaving=skip) as locked,
         leftovers.report_removal(context, removed),
     ):
-        teardown.destroy_federation(locked, removed, remove_proxies)
+        teardown.destroy_federation(locked, removed, _remove_proxies)
     return result
 
 
@@ -87,7 +99,7 @@ def leave(  # noqa: PLR0913 - the options of the command
     remaining = [dc for dc in context.clusters if dc not in leaving.datacenters]
     if not keep_secrets:
         changes += _plan_secrets(context.limit_to(*remaining), dry_run=dry_run)
-    services = plan_services(context, cleared, _find_unused_places(context, leaving.names), dry_run=dry_run)
+    services = _plan_services(context, cleared, _find_unused_places(context, leaving.names), dry_run=dry_run)
     plan = (*create_plan(cleared, deletions, changes), services)
     result = Result(context.federation, plan, datacenters=leaving.names)
     if dry_run:
@@ -103,7 +115,7 @@ def leave(  # noqa: PLR0913 - the options of the command
             leaving,
             skip=skip,
             keep_secrets=keep_secrets,
-            remove_users=remove_proxies,
+            remove_users=_remove_proxies,
             replace_secrets=_replace_secrets,
         )
         if keep_secrets:
@@ -172,7 +184,7 @@ def _find_unused_places(context: Context, leaving: Sequence[str]) -> set[Place]:
     return {place for place in unused if place.datacenter not in leaving}
 
 
-def plan_services(
+def _plan_services(
     context: Context, cleared: Sequence[Datacenter], others: Collection[Place] = (), *, dry_run: bool
 ) -> StepResult:
     """Return what happens to the Services in these clusters and other namespaces. Before a real run, also show it."""
@@ -214,8 +226,68 @@ def _list_deletions(context: Context, datacenters: Sequence[Datacenter]) -> list
     ]
 
 
-def remove_proxies(context: Context, dc: Datacenter) -> None:
+def _remove_proxies(context: Context, dc: Datacenter) -> None:
     """Remove the workloads that depend on Consul from a cluster."""
     observer_removal.remove(context, dc)
     removal.remove(context, dc)
     proxies.remove_all(context, dc)
+
+
+def find_former_primary(federation: Federation, names: Sequence[str]) -> Place | None:
+    """Return the former primary among the names. Raise UsageError if there are other names too."""
+    found = next((each for each in federation.former_primaries if each.datacenter in names), None)
+    if found and len(set(names)) > 1:
+        text = f"can't remove the former primary {found.datacenter} together with other datacenters"
+        raise UsageError(text, hint=f"remove it first: meshkit leave {found.datacenter}")
+    return found
+
+
+def remove_former_primary(  # noqa: PLR0913 - the options of the command
+    caller: Caller, context: Context, former: Place, *, skip: Sequence[str], skip_unreachable: bool, dry_run: bool
+) -> Result:
+    """Delete a former primary's data from its cluster unless that is skipped, and stop warning about it."""
+    name = former.datacenter
+    check_names([name], skip)
+    primary_guards.require_no_promotion(context.federation)
+    cleared = () if skip else _find_former_cluster(context, former, may_be_missing=skip_unreachable)
+    if not cleared:
+        context.observe(Note("skipping this cluster, which keeps Consul and its data", name))
+    with caller.connect(replace(context.federation, datacenters=cleared), context.state) as alone:
+        deletions = list_deletions(alone, [name])
+        change = Change("delete", f"the record of the former primary {name}")
+        services = _plan_services(alone, cleared, dry_run=dry_run)
+        plan = (*create_plan(cleared, deletions, [change]), services)
+        result = Result(context.federation, plan, datacenters=(name,))
+        if dry_run:
+            return result
+        what = f"and delete Consul with its volumes and Secrets in {cleared[0].context}" if cleared else "completely"
+        deletion_plans.approve(alone, deletions, partial(caller.confirm, f"remove the former primary {name} {what}?"))
+        with lock.held(context, "leave") as locked:
+            locked.acquire_lease()
+            teardown.remove_datacenters(alone, cleared, teardown.suggest_skipping, _remove_proxies)
+            kept = tuple(each for each in context.federation.former_primaries if each != former)
+            shared_state.publish_everywhere(
+                replace(locked, federation=replace(locked.federation, former_primaries=kept))
+            )
+    for dc in cleared:
+        context.observe(
+            Note(f"the cluster can rejoin as a secondary: meshkit federate {shlex.quote(dc.context)}", name)
+        )
+    return result
+
+
+def _find_former_cluster(context: Context, former: Place, *, may_be_missing: bool) -> tuple[Datacenter, ...]:
+    """Return the former primary with its kubeconfig context, or nothing if no cluster has its marker."""
+    identity = context.state.identity()
+    others = [entry.name for entry in read_contexts() if entry.name not in context.federation.contexts.values()]
+    markers, _ = discover.read_markers(clients.open_unasked, others, former.namespace)
+    for name, marker in markers.items():
+        if identity and (marker.federation_id, marker.datacenter) == (identity.id, former.datacenter):
+            return (Datacenter(former.datacenter, name, primary=True, namespace=former.namespace),)
+    if may_be_missing:
+        return ()
+    raise UnreachableError(
+        f"no reachable cluster in your kubeconfig has the former primary {former.datacenter}",
+        hint="check your VPN and kubeconfig. If the cluster is gone or has no Consul anymore, run: "
+        f"meshkit leave {former.datacenter} --skip {former.datacenter}",
+    )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from meshkit.api.results import IncompleteError, Result
+from meshkit.api.operation_results import IncompleteError, Result
 from meshkit.base.errors import MeshkitError, UsageError
 from meshkit.base.events import Note
 from meshkit.base.model import observer

@@ -3,13 +3,8 @@
 from __future__ import annotations
 
 from meshkit.cli import console, outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import (
-    ChangeOptions,
-    Destination,
-    ExistingFederation,
-    Source,
-)
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, Destination, ExistingFederation, Source
 from meshkit.mesh.consul.config_entries import Action
 from meshkit.services.expose.pod.names import PROXY
 

@@ -10,7 +10,7 @@ import typer
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion
-from meshkit.cli.options import ExistingFederation, Tags
+from meshkit.cli.shared_options import ExistingFederation, Tags
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice

@@ -21,7 +21,7 @@ import meshkit
 from meshkit.base.errors import MeshkitError
 from meshkit.base.process import invocation, operating_system
 from meshkit.cli import console
-from meshkit.cli.command import Group
+from meshkit.cli.command_classes import Group
 
 GROUPS = {
     "Create a mesh": {

@@ -11,9 +11,9 @@ import typer
 from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import MeshkitError, UnreachableError
 from meshkit.cli import console
-from meshkit.cli.command import App, DefaultGroup
-from meshkit.cli.options import BackupPassphraseFile, ExistingFederation, Output
-from meshkit.cli.passphrase import ask_backup_passphrase, ask_passphrase
+from meshkit.cli.command_classes import App, DefaultGroup
+from meshkit.cli.shared_options import BackupPassphraseFile, ExistingFederation, Output
+from meshkit.cli.terminal import ask_backup_passphrase, ask_passphrase
 from meshkit.report.formatting import NOTHING, format_time
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ def create(
     ca_passphrase_file: BackupPassphraseFile = None,
 ) -> None:
     """Save a backup. The exit code is 3 if the file lacks a datacenter, and 1 if it lacks a damaged key."""
-    from meshkit.api.results import IncompleteError
+    from meshkit.api.operation_results import IncompleteError
 
     passphrase = ask_passphrase(ca_passphrase_file, new=True, what="the backup")
     try:

@@ -10,9 +10,9 @@ from typing import Annotated
 import typer
 
 from meshkit.base.config.passphrases import read_passphrase
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation
-from meshkit.cli.passphrase import ask_passphrase
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation
+from meshkit.cli.terminal import ask_passphrase
 
 app = App()
 PassphraseFile = Annotated[

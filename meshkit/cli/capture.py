@@ -1,19 +1,28 @@
-"""``meshkit capture``: show connections through a mesh gateway, live or from a file."""
+"""``meshkit capture``: show connections through a mesh gateway, live or from a file.
+
+While a capture runs, a terminal shows the result so far as a table, and a log gets progress events.
+"""
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any, Self
 
 import typer
 
 from meshkit.base.compatibility.command_line import get_spellings
-from meshkit.base.errors import UsageError
-from meshkit.cli import completion
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation, Output
+from meshkit.base.compatibility.documents import add_old_fields
+from meshkit.base.errors import CombinedError, MeshkitError, UsageError
+from meshkit.base.events import Observer, Progress, ignore
+from meshkit.cli import completion, console, output_filter
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation, Output
+from meshkit.diagnosis.capture.live.container import TASK
 from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
+from meshkit.diagnosis.capture.session import Result
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.capture.recording import Outcome
@@ -101,7 +110,6 @@ def capture(
     """
     _check(options)
     from meshkit.base.config import duration
-    from meshkit.cli import capture_view
     from meshkit.diagnosis.capture import recording
 
     for_s = duration.parse_option("--for", options.duration, MIN_S, MAX_S) if options.duration else None
@@ -112,14 +120,13 @@ def capture(
         result, failures = recording.read(options.read, options.sni, options.ports, writer, options.count or 0)
     else:
         result, failures = _capture_live(options, federation, for_s, writer)
-    capture_view.show(result, output, connections=connections)
-    capture_view.fail(failures)
+    show_result(result, output, connections=connections)
+    raise_errors(failures)
 
 
 def _capture_live(
     options: CaptureOptions, federation: ExistingFederation, for_s: float | None, writer: CaptureWriter | None
 ) -> Outcome:
-    from meshkit.cli import capture_view
     from meshkit.diagnosis.capture import recording
     from meshkit.diagnosis.capture.live.capture_target import find_capture_target
     from meshkit.diagnosis.capture.live.run import Capture
@@ -132,7 +139,7 @@ def _capture_live(
         session = CaptureSession(
             source=dc.name, sni=options.sni, ports=target.ports, writer=writer, count=options.count or 0
         )
-        with capture_view.View(opened.observe, dc.name) as view:
+        with ProgressView(opened.observe, dc.name) as view:
             return recording.run(Capture(opened, target, session), for_s, writer, view)
 
 
@@ -153,3 +160,66 @@ def _check(options: CaptureOptions) -> None:
         raise UsageError(f"--read can't be combined with {refused[0]}", hint=f"remove {refused[0]}")
     if options.write and options.write.exists() and options.read.exists() and options.write.samefile(options.read):
         raise UsageError("--write would overwrite the file of --read", hint="choose another file: -w FILE")
+
+
+def show_result(result: Result, form: str, *, connections: bool) -> None:
+    """Print the result of a capture as tables or as JSON."""
+    from meshkit.report import capture_output
+
+    if form == "json":
+        console.print_json(add_old_fields("capture", capture_output.as_json(result)))
+        return
+    for table in capture_output.as_tables(result, connections=connections):
+        console.print_table(*table)
+    for line in capture_output.remarks(result):
+        typer.echo(line)
+
+
+def raise_errors(failures: Sequence[MeshkitError]) -> None:
+    """Raise the errors of a capture. Combine several errors into one."""
+    if len(failures) == 1:
+        raise failures[0]
+    if failures:
+        raise CombinedError(f"the capture ended with {len(failures)} errors", tuple(failures))
+
+
+class ProgressView:
+    """Show the result so far, as a table on a terminal or as progress events in a log."""
+
+    def __init__(self, observe: Observer, scope: str) -> None:
+        self._observe = observe
+        self._scope = scope
+        self._screen: Any = None
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._screen is not None:
+            self._screen.stop()
+
+    def __call__(self, result: Result, lasted_s: float) -> None:
+        """Show the result so far. ``lasted_s`` is the duration of the capture in seconds."""
+        if self._observe is ignore:
+            return
+        if sys.stderr.isatty():
+            self._draw(result, lasted_s)
+        else:
+            from meshkit.report.capture_output import describe_progress
+
+            self._observe(Progress(TASK, describe_progress(result, lasted_s), self._scope))
+
+    def _draw(self, result: Result, lasted_s: float) -> None:
+        from rich.console import Console
+        from rich.live import Live
+
+        from meshkit.report.capture_output import live as view
+
+        shown = view(result, lasted_s)
+        if self._screen is None:
+            terminal = Console(
+                file=output_filter.unfiltered(sys.stderr), no_color=console.settings.no_color, highlight=False
+            )
+            self._screen = Live(shown, console=terminal, transient=True, auto_refresh=False)
+            self._screen.start()
+        self._screen.update(shown, refresh=True)

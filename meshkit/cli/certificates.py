@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from meshkit.cli import console, exit_codes
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation, Output
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation, Output
 
 if TYPE_CHECKING:
     from meshkit.mesh.federation.certificates import Certificate

@@ -11,8 +11,8 @@ import typer
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UnreachableError, UsageError
 from meshkit.cli import console, exit_codes
-from meshkit.cli.command import App
-from meshkit.cli.options import Timeout, Yes
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import Timeout, Yes
 from meshkit.cli.status import Clusters
 
 if TYPE_CHECKING:

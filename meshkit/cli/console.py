@@ -18,7 +18,7 @@ from meshkit.base.errors import CombinedError, MeshkitError
 from meshkit.base.events import Observer, ignore
 from meshkit.base.process import hints
 from meshkit.base.redaction.control_characters import escape_controls
-from meshkit.cli import diagnostics, streams
+from meshkit.cli import output_filter
 from meshkit.report.formatting import table
 
 MARK_COLORS = {"✔": typer.colors.GREEN, "✘": typer.colors.RED, "!": typer.colors.YELLOW}
@@ -53,7 +53,7 @@ def guarded() -> Iterator[None]:
     def fail(error: BaseException) -> None:
         print_error(error if isinstance(error, MeshkitError) else create_internal_error(error))
 
-    with streams.filtered(), diagnostics.intercept(note, fail):
+    with output_filter.filtered(), output_filter.intercept(note, fail):
         yield
 
 
@@ -89,7 +89,7 @@ def print_text(text: str, *, newline: bool = True) -> None:
     text = escape_controls(text)
     if sys.stdout.isatty() and not settings.no_color:
         text = MARK.sub(lambda found: found[1] + typer.style(found[2], fg=MARK_COLORS[found[2]]), text)
-    typer.echo(text, file=streams.unfiltered(sys.stdout), nl=newline)
+    typer.echo(text, file=output_filter.unfiltered(sys.stdout), nl=newline)
 
 
 def print_json(value: Any) -> None:
@@ -122,7 +122,7 @@ def print_error(error: MeshkitError, *, with_notes: bool = True) -> None:
     if codes := list(dict.fromkeys(each.code for each in (error, *parts) if each.code)):
         _line("details", f"meshkit explain {' '.join(codes)}", typer.colors.CYAN)
     if settings.verbose:
-        _print_message(diagnostics.format_traceback(error))
+        _print_message(output_filter.format_traceback(error))
 
 
 def print_notes(error: BaseException) -> None:
@@ -151,11 +151,11 @@ def print_usage_error(error: typer.TyperException) -> None:
 
 def _print_message(text: str, indent: str = "") -> None:
     """Print text on stderr. Clean it here, because a live view replaces the filter of stderr while it is shown."""
-    typer.echo(textwrap.indent(streams.clean(text), indent), file=streams.unfiltered(sys.stderr))
+    typer.echo(textwrap.indent(output_filter.clean(text), indent), file=output_filter.unfiltered(sys.stderr))
 
 
 def _line(word: str, text: str, color: str) -> None:
     mark = f"{word}:"
     if not settings.no_color and sys.stderr.isatty():
         mark = typer.style(mark, fg=color, bold=True)
-    typer.echo(f"meshkit: {mark} {streams.clean(text)}", file=streams.unfiltered(sys.stderr))
+    typer.echo(f"meshkit: {mark} {output_filter.clean(text)}", file=output_filter.unfiltered(sys.stderr))

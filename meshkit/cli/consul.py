@@ -13,8 +13,8 @@ import typer
 from meshkit.base.errors import UsageError
 from meshkit.base.redaction.control_characters import escape_controls
 from meshkit.cli import completion, console
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation
 
 MAX_STDIN = 4 << 20
 """The limit of stdin in bytes. The server's pod holds the input in memory. Consul limits entries to 512 KiB."""

@@ -15,8 +15,8 @@ import typer
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import console, outcomes, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ChangeOptions, ExistingFederation, Yes
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, Yes
 
 app = App()
 
@@ -86,36 +86,36 @@ def _change_application(
     federation: ExistingFederation, clusters: Sequence[str], port: int, change: ChangeOptions, *, down: bool
 ) -> None:
     """Install or remove only the application."""
-    from meshkit.api.demo import installation
+    from meshkit.api.demo import demo_installation
 
-    with terminal.attend(timeout=installation.TIMEOUT_S) as caller:
-        plan = installation.plan_application(caller, federation.choice, clusters, down=down)
+    with terminal.attend(timeout=demo_installation.TIMEOUT_S) as caller:
+        plan = demo_installation.plan_application(caller, federation.choice, clusters, down=down)
         if change.dry_run:
             lines = []
         elif down:
-            lines = installation.remove_application(caller, federation.choice)
+            lines = demo_installation.remove_application(caller, federation.choice)
         else:
-            lines = installation.install_application(caller, federation.choice, clusters, port)
+            lines = demo_installation.install_application(caller, federation.choice, clusters, port)
     outcomes.print_changes(change, "\n".join(lines), plan)
 
 
 def _remove(clusters: Sequence[str]) -> None:
-    from meshkit.api.demo import installation
+    from meshkit.api.demo import demo_installation
     from meshkit.lab import topology
 
     if clusters:
         raise UsageError("--down can't be combined with clusters", hint="remove the demo: meshkit demo --down")
     with console.narrator() as observe:
-        installation.remove(observe)
+        demo_installation.remove(observe)
     typer.echo(f"removed the demo; the lab's tools stay in {topology.cache_folder()}")
 
 
 def _install(clusters: Sequence[str], port: int, *, yes: bool) -> None:
-    from meshkit.api.demo import installation
+    from meshkit.api.demo import demo_installation
 
-    names = tuple(clusters or installation.CLUSTERS)
-    with terminal.attend(yes=yes, timeout=installation.TIMEOUT_S) as caller:
-        answers = installation.install(caller, names, port)
+    names = tuple(clusters or demo_installation.CLUSTERS)
+    with terminal.attend(yes=yes, timeout=demo_installation.TIMEOUT_S) as caller:
+        answers = demo_installation.install(caller, names, port)
     typer.echo("\n".join([*answers, "", *_next_steps(names)]))
 
 
@@ -136,7 +136,7 @@ def _describe_shell() -> Iterator[str]:
 
 def _next_steps(names: Sequence[str]) -> Iterator[str]:
     """Yield commands that the user can paste. The first commands set environment variables for the other commands."""
-    from meshkit.api.demo.installation import FEDERATION
+    from meshkit.api.demo.demo_installation import FEDERATION
     from meshkit.mesh.federation.state import state_directory
 
     a, b = names

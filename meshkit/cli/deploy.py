@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from meshkit.cli import completion, console, terminal
-from meshkit.cli.command import App, DefaultGroup
-from meshkit.cli.options import ExecutionOptions, Output, SkipUnreachable, Tags
+from meshkit.cli.command_classes import App, DefaultGroup
+from meshkit.cli.shared_options import ExecutionOptions, Output, SkipUnreachable, Tags
 from meshkit.report import release_output
 
 if TYPE_CHECKING:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshkit.cli import outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import ChangeOptions, ExistingFederation, Skip, SkipUnreachable, Timeout, Yes
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, Skip, SkipUnreachable, Timeout, Yes
 
 app = App()
 

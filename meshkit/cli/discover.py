@@ -9,8 +9,8 @@ import typer
 from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.model.federation import DEFAULT_NAMESPACE
 from meshkit.cli import console, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import Output, Tags
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import Output, Tags
 
 app = App()
 

@@ -8,13 +8,8 @@ from meshkit.base import denials
 from meshkit.base.config.duration import parse_timeout
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import console, exit_codes, outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import (
-    ChangeOptions,
-    ExistingFederation,
-    Output,
-    Timeout,
-)
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, Output, Timeout
 
 app = App(name="dns", help="Resolve names under .consul, such as web.service.eks.consul, in all pods.")
 
@@ -73,10 +68,10 @@ def status(*, federation: ExistingFederation, output: Output = "table") -> None:
 
 
 def _change(federation: ExistingFederation, change: ChangeOptions, timeout: str = "1m", *, enabled: bool) -> None:
-    from meshkit.api import dns
+    from meshkit.api import dns_changes
 
     with federation.open(timeout_s=parse_timeout(timeout)) as opened:
-        found = dns.change(opened, enabled=enabled, dry_run=change.dry_run)
+        found = dns_changes.change(opened, enabled=enabled, dry_run=change.dry_run)
     manual = {each.datacenter: each.commands for each in found if each.commands}
     if change.dry_run:
         text = "\n".join(

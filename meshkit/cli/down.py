@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from meshkit.cli import terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ExecutionOptions
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExecutionOptions
 from meshkit.cli.up import File, Force, print_result
 
 app = App()

@@ -7,9 +7,9 @@ from typing import Annotated
 import typer
 
 from meshkit.cli import completion
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 from meshkit.cli.expose import print_result
-from meshkit.cli.options import ExecutionOptions, ExistingFederation
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation
 
 app = App()
 Cluster = Annotated[str, typer.Argument(metavar="CLUSTER", help="Datacenter.", autocompletion=completion.datacenters)]

@@ -11,7 +11,7 @@ import typer
 
 from meshkit.base.errors import PAGES, UsageError
 from meshkit.cli import completion, console
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 
 MIN_PART = 3
 MAX_SUGGESTIONS = 3

@@ -9,16 +9,16 @@ import typer
 
 from meshkit.base.model.exposure import EVERYONE
 from meshkit.cli import completion, console
-from meshkit.cli.command import App, DefaultGroup
+from meshkit.cli.command_classes import App, DefaultGroup
 from meshkit.cli.federate import print_plan
-from meshkit.cli.options import ExecutionOptions, ExistingFederation, Output
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation, Output
 from meshkit.report import formatting
 from meshkit.services.expose.pod.names import READY, UNKNOWN
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from meshkit.api.results import ExposedService, NamespaceProxies, Result
+    from meshkit.api.operation_results import ExposedService, NamespaceProxies, Result
 
 app = App(cls=DefaultGroup)
 Callers = Annotated[

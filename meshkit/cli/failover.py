@@ -8,8 +8,8 @@ import typer
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion, console, outcomes
-from meshkit.cli.command import App, DefaultGroup
-from meshkit.cli.options import ChangeOptions, ExistingFederation, Output
+from meshkit.cli.command_classes import App, DefaultGroup
+from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, Output
 
 NEAREST = "nearest"
 

@@ -11,14 +11,14 @@ import typer
 from meshkit.base.errors import UsageError
 from meshkit.base.model.federation import DEFAULT_FEDERATION
 from meshkit.cli import completion, console, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ExecutionOptions, FederationSettings, RolloutOptions, Tags
-from meshkit.cli.passphrase import ask_passphrase
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExecutionOptions, FederationSettings, RolloutOptions, Tags
+from meshkit.cli.terminal import ask_passphrase
 from meshkit.report import formatting
 
 if TYPE_CHECKING:
     from meshkit.api.adoption import Comparison
-    from meshkit.api.results import Result
+    from meshkit.api.operation_results import Result
 
 app = App()
 
@@ -127,10 +127,10 @@ def _join(
     order: RolloutOptions,
     execution: ExecutionOptions,
 ) -> None:
-    from meshkit.api import federate_requests
+    from meshkit.api import federations
 
     file = settings.ca_passphrase_file
-    request = federate_requests.FederateRequest(
+    request = federations.FederateRequest(
         clusters=clusters,
         file=settings.file,
         name=settings.federation,
@@ -145,7 +145,7 @@ def _join(
         settings=settings.given,
     )
     with terminal.attend(yes=execution.yes, timeout=execution.timeout, passphrase_file=file) as caller:
-        result = federate_requests.federate(caller, request, dry_run=execution.dry_run)
+        result = federations.federate_request(caller, request, dry_run=execution.dry_run)
     (print_plan if execution.dry_run else _print_result)(result, execution.output)
 
 

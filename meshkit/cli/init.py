@@ -7,8 +7,8 @@ from typing import Annotated
 import typer
 
 from meshkit.cli import completion, console, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation
 
 app = App()
 

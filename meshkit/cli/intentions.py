@@ -5,14 +5,8 @@ from __future__ import annotations
 import typer
 
 from meshkit.cli import console, outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import (
-    ChangeOptions,
-    Destination,
-    ExistingFederation,
-    Output,
-    Source,
-)
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, Destination, ExistingFederation, Output, Source
 
 app = App(invoke_without_command=True)
 

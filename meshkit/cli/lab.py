@@ -1,15 +1,142 @@
-"""``meshkit lab``: run local clusters with an emulated WAN between them."""
+"""``meshkit lab``: run local clusters with an emulated WAN between them.
+
+The subcommands create and delete clusters, and change or break the links between them. This module has the options
+for links and traffic, then the subcommands, and then the tables and the JSON that they print.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from meshkit.cli.command import App
-from meshkit.cli.lab_options import LinkOptions, TrafficOptions
-from meshkit.cli.options import Output
+from meshkit.base.config.duration import format_duration
+from meshkit.base.model.rates import format_rate
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import Output
+from meshkit.lab.lab import ClusterStatus
+from meshkit.lab.toolchain import LAB
+from meshkit.lab.traffic import settings
+from meshkit.lab.wan import Link
+from meshkit.report.formatting import Table
+
+if TYPE_CHECKING:
+    from meshkit.lab import wan
+
+MAX_DURATION_S = 3600.0
+
+
+@dataclass(frozen=True)
+class LinkOptions:
+    """Options that change a network link."""
+
+    delay: Annotated[str | None, typer.Option(metavar="TIME", help="One-way delay, such as 35ms or 0.2s.")] = None
+    jitter: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Maximum random deviation from the delay, such as 2ms.")
+    ] = None
+    loss: Annotated[
+        str | None, typer.Option(metavar="PERCENT", help="Packet loss in each direction, such as 0.1%.")
+    ] = None
+    mtu: Annotated[str | None, typer.Option(metavar="BYTES", help="Largest packet size, from 576 to 1500.")] = None
+    rate: Annotated[
+        str | None, typer.Option("--rate", metavar="RATE", help="Bandwidth in each direction, such as 40mbit, or off.")
+    ] = None
+
+    def parse(self) -> wan.LinkChange:
+        """Return the options as a change of a link. Raise UsageError if an option is invalid."""
+        from meshkit.lab import wan
+
+        return wan.LinkChange(
+            delay_s=None if self.delay is None else wan.parse_delay(self.delay),
+            jitter_s=None if self.jitter is None else wan.parse_delay(self.jitter, "--jitter"),
+            loss=None if self.loss is None else wan.parse_loss(self.loss),
+            mtu=None if self.mtu is None else wan.parse_mtu(self.mtu),
+            rate=None if self.rate is None else wan.parse_rate(self.rate),
+        )
+
+
+@dataclass(frozen=True)
+class TrafficOptions:
+    """Options that change the firewall, the load balancers, the routes, the restrictions and the API path."""
+
+    firewall: Annotated[
+        bool | None,
+        typer.Option(
+            "--firewall/--no-firewall", help="Firewall like a cloud's (default: off, or the cluster's current setting)."
+        ),
+    ] = None
+    open_port: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PORT", help="Pod port to open in the firewall, such as 8080 or 8301/udp. Repeatable."),
+    ] = None
+    open_api_server: Annotated[
+        bool, typer.Option("--open-api-server", help="Firewall rule that lets other clusters reach the API server.")
+    ] = False
+    load_balancer_delay: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Time until load balancers use a new ready pod, such as 30s. 0s is off."),
+    ] = None
+    routed_pods: Annotated[
+        bool | None,
+        typer.Option(
+            "--routed-pods/--no-routed-pods",
+            help="Routes to the pods of other clusters, as with a VPN (default: off, or the current setting).",
+        ),
+    ] = None
+    strict: Annotated[
+        bool | None,
+        typer.Option(
+            "--strict/--no-strict", help="Restrictions of managed clusters (default: off, or the current setting)."
+        ),
+    ] = None
+
+    api_delay: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="One-way delay between this machine and the API server, such as 40ms."),
+    ] = None
+    api_drop_every: Annotated[
+        int | None,
+        typer.Option(
+            metavar="COUNT", min=0, help="Number of new connections to the API server of which one is lost. 0 is off."
+        ),
+    ] = None
+    api_cut_every: Annotated[
+        str | None,
+        typer.Option(metavar="DURATION", help="Time between resets of all connections to the API server. 0s is off."),
+    ] = None
+
+    def parse(self) -> settings.SettingsChange:
+        """Return the options as a change of a cluster's settings. Raise UsageError if an option is invalid."""
+        from meshkit.base.config import duration
+        from meshkit.lab import wan
+        from meshkit.lab.traffic import settings
+
+        openings = settings.Openings(api_server=self.open_api_server)
+        for port in self.open_port or ():
+            openings |= settings.parse_port(port)
+        delay = self.load_balancer_delay
+        delay_s = (
+            None
+            if delay is None
+            else duration.parse_option("--load-balancer-delay", delay, least_s=0, most_s=MAX_DURATION_S)
+        )
+        cuts = self.api_cut_every
+        return settings.SettingsChange(
+            firewall=self.firewall,
+            openings=openings,
+            load_balancer_delay_s=delay_s,
+            routed_pods=self.routed_pods,
+            strict=self.strict,
+            api_delay_s=None if self.api_delay is None else wan.parse_delay(self.api_delay, "--api-delay"),
+            api_drop_every=self.api_drop_every,
+            api_cut_every_s=None
+            if cuts is None
+            else duration.parse_option("--api-cut-every", cuts, least_s=0, most_s=MAX_DURATION_S),
+        )
+
 
 app = App(
     name="lab",
@@ -132,21 +259,21 @@ def status(output: Output = "table") -> None:
       meshkit lab status
       meshkit lab status --output json
     """
-    from meshkit.cli import console, lab_views
+    from meshkit.cli import console
     from meshkit.lab import lab, wan
 
     clusters = lab.status()
     links = wan.links() if wan.is_running() else {}
     if output == "json":
-        console.print_json(lab_views.document(clusters, links))
+        console.print_json(create_document(clusters, links))
         return
-    console.print_table(*lab_views.cluster_table(clusters))
-    if (paths := lab_views.api_path_table(clusters))[1]:
+    console.print_table(*cluster_table(clusters))
+    if (paths := _api_path_table(clusters))[1]:
         console.print_table(*paths)
     if any(len(cluster.nodes) > 1 for cluster in clusters):
-        console.print_table(*lab_views.node_table(clusters))
+        console.print_table(*_node_table(clusters))
     if links:
-        console.print_table(*lab_views.link_table(links))
+        console.print_table(*_link_table(links))
 
 
 @app.command()
@@ -169,7 +296,7 @@ def link(
       meshkit lab link aks-a aks-b --delay 1ms   # between two zones
       meshkit lab link aks-2 --loss 5%           # all packets of one node
     """
-    from meshkit.cli import console, lab_views
+    from meshkit.cli import console
     from meshkit.lab import lab, wan
 
     change = options.parse()
@@ -180,9 +307,9 @@ def link(
     ends = (wan.get_name(first), wan.get_name(second))
     links = {way: changed.get(way, wan.Link()) for way in (ends, (ends[1], ends[0]))}
     if output == "json":
-        console.print_json(lab_views.document((), links)["links"])
+        console.print_json(create_document((), links)["links"])
     else:
-        console.print_table(*lab_views.link_table(links))
+        console.print_table(*_link_table(links))
     _report_other_cuts(*ends)
 
 
@@ -327,9 +454,113 @@ def tools(
       meshkit lab tools
       meshkit lab tools --download
     """
-    from meshkit.cli import console, lab_views
+    from meshkit.cli import console
     from meshkit.lab import lab, toolchain
 
     with console.narrator() as observe:
         lab.install_tools(observe, download=download)
-    console.print_table(*lab_views.tool_table(toolchain.installed()))
+    console.print_table(*_tool_table(toolchain.installed()))
+
+
+Links = Mapping[tuple[str, str], Link]
+
+
+def cluster_table(clusters: Sequence[ClusterStatus]) -> Table:
+    """Return a row for each cluster."""
+    rows = [(c.name, c.address, _state(c), str(c.processes), *_settings(c.traffic), str(c.logs)) for c in clusters]
+    return ("cluster", "address", "state", "processes", "firewall", "lb delay", "pods", "logs"), rows
+
+
+def _api_path_table(clusters: Sequence[ClusterStatus]) -> Table:
+    """Return a row for each cluster with a slow or unreliable path to its API server."""
+    rows = []
+    for cluster in clusters:
+        path = cluster.traffic.api_path
+        if path != settings.DIRECT:
+            lost = f"1 of {path.drop_every}" if path.drop_every else "-"
+            cut_every = format_duration(path.cut_every_s) if path.cut_every_s else "-"
+            rows.append((cluster.name, _ms(path.delay_s), lost, cut_every))
+    return ("api server", "delay", "lost connections", "cut every"), rows
+
+
+def _node_table(clusters: Sequence[ClusterStatus]) -> Table:
+    """Return a row for each node."""
+    rows = [(n.name, c.name, n.zone or "-", n.address, n.state) for c in clusters for n in c.nodes]
+    return ("node", "cluster", "zone", "address", "state"), rows
+
+
+def _link_table(links: Links) -> Table:
+    """Return a row for each direction of a link."""
+    rows = [(a, b, *_describe(way)) for (a, b), way in sorted(links.items())]
+    return ("from", "to", "state", "delay", "jitter", "loss", "mtu", "rate"), rows
+
+
+def _tool_table(tools: Mapping[str, Path]) -> Table:
+    """Return a row for each tool."""
+    rows = [
+        (name, "built" if path.parent == LAB.folder else "downloaded", str(path))
+        for name, path in sorted(tools.items())
+    ]
+    return ("tool", "source", "path"), rows
+
+
+def create_document(clusters: Sequence[ClusterStatus], links: Links) -> dict[str, list[dict[str, Any]]]:
+    """Return clusters and links for JSON. Delays are in seconds, loss is a fraction, and the MTU is in bytes."""
+    return {
+        "clusters": [
+            {
+                "name": c.name,
+                "address": c.address,
+                "ready": c.ready,
+                "processes": c.processes,
+                "logs": str(c.logs),
+                "firewall": c.traffic.firewall,
+                "open_ports": settings.format_ports(c.traffic.openings),
+                "open_api_server": c.traffic.openings.api_server,
+                "load_balancer_delay_s": c.traffic.load_balancer_delay_s,
+                "routed_pods": c.traffic.routed_pods,
+                "strict": c.traffic.strict,
+                "api_delay_s": c.traffic.api_path.delay_s,
+                "api_drop_every": c.traffic.api_path.drop_every,
+                "api_cut_every_s": c.traffic.api_path.cut_every_s,
+                "nodes": [asdict(node) for node in c.nodes],
+            }
+            for c in clusters
+        ],
+        "links": [
+            {
+                "from": a,
+                "to": b,
+                "delay_s": way.delay_s,
+                "jitter_s": way.jitter_s,
+                "loss": way.loss,
+                "mtu": way.mtu,
+                "cut": way.cut,
+                "bits_per_second": way.rate or None,
+            }
+            for (a, b), way in sorted(links.items())
+        ],
+    }
+
+
+def _describe(way: Link) -> tuple[str, ...]:
+    state = "cut" if way.cut else "open"
+    rate = format_rate(way.rate) if way.rate else "-"
+    return state, _ms(way.delay_s), _ms(way.jitter_s), f"{way.loss * 100:g}%", str(way.mtu), rate
+
+
+def _settings(traffic: settings.Settings) -> tuple[str, str, str]:
+    """Return the cells for the firewall, the delay of the load balancers and the pods' routes."""
+    opened = settings.format_ports(traffic.openings) + (["API server"] if traffic.openings.api_server else [])
+    firewall = f"on (open: {', '.join(opened)})" if opened else "on"
+    pods = "routed" if traffic.routed_pods else "private"
+    return firewall if traffic.firewall else "off", format_duration(traffic.load_balancer_delay_s), pods
+
+
+def _state(cluster: ClusterStatus) -> str:
+    state = "ready" if cluster.ready else "not ready"
+    return f"{state} (strict)" if cluster.traffic.strict else state
+
+
+def _ms(seconds: float) -> str:
+    return f"{seconds * 1000:g} ms"

@@ -7,8 +7,16 @@ from typing import Annotated
 import typer
 
 from meshkit.cli import completion, outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import ChangeOptions, ExistingFederation, PassphraseFile, Skip, SkipUnreachable, Timeout, Yes
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import (
+    ChangeOptions,
+    ExistingFederation,
+    PassphraseFile,
+    Skip,
+    SkipUnreachable,
+    Timeout,
+    Yes,
+)
 
 app = App()
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from meshkit.base.events import Event, Observer, Progress, Started, complete_note
-from meshkit.cli import streams
+from meshkit.cli import output_filter
 
 LOG_INTERVAL_S = 30.0
 """Minimum time between two log lines about work in progress, in seconds."""
@@ -21,7 +21,7 @@ def plain(*, verbose: bool = False) -> Iterator[Observer]:
 
     Print work in progress every LOG_INTERVAL_S seconds, or immediately if ``verbose``.
     """
-    stream = streams.unfiltered(sys.stderr)
+    stream = output_filter.unfiltered(sys.stderr)
     lock = threading.Lock()
     printed_at = time.monotonic()
     reported = dict[tuple[str, str], object]()
@@ -39,7 +39,7 @@ def plain(*, verbose: bool = False) -> Iterator[Observer]:
                     return
                 reported[key] = state
             printed_at = time.monotonic()
-            print(streams.clean(str(complete_note(event))), file=stream, flush=True)
+            print(output_filter.clean(str(complete_note(event))), file=stream, flush=True)
 
     yield observe
 

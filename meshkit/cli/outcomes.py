@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import typer
 
 from meshkit.cli import console
-from meshkit.cli.options import ChangeOptions
+from meshkit.cli.shared_options import ChangeOptions
 
 if TYPE_CHECKING:
-    from meshkit.api.results import Result
+    from meshkit.api.operation_results import Result
 
 
 def print_outcome(options: ChangeOptions, text: str, *, changed: bool, **fields: object) -> None:

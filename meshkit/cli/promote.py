@@ -9,8 +9,8 @@ import typer
 
 from meshkit.base.process import hints
 from meshkit.cli import completion, console, outcomes
-from meshkit.cli.command import App
-from meshkit.cli.options import ChangeOptions, ExistingFederation, PassphraseFile, Skip, Timeout, Yes
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ChangeOptions, ExistingFederation, PassphraseFile, Skip, Timeout, Yes
 
 app = App()
 

@@ -10,12 +10,9 @@ import typer
 from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.config.passphrases import read_passphrase
 from meshkit.cli import completion, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import (
-    BackupPassphraseFile,
-    ExecutionOptions,
-)
+from meshkit.cli.command_classes import App
 from meshkit.cli.restore import print_result
+from meshkit.cli.shared_options import BackupPassphraseFile, ExecutionOptions
 
 app = App()
 

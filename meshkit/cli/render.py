@@ -12,8 +12,8 @@ import typer
 from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.errors import UsageError
 from meshkit.cli import completion, console, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import FederationSettings, Output
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import FederationSettings, Output
 
 if TYPE_CHECKING:
     from meshkit.mesh.federation.gitops.files import FileFormat

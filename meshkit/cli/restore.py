@@ -9,15 +9,11 @@ import typer
 
 from meshkit.base.config.passphrases import read_passphrase
 from meshkit.cli import completion, outcomes, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import (
-    BackupPassphraseFile,
-    ChangeOptions,
-    ExecutionOptions,
-)
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import BackupPassphraseFile, ChangeOptions, ExecutionOptions
 
 if TYPE_CHECKING:
-    from meshkit.api.results import Result
+    from meshkit.api.operation_results import Result
 
 app = App()
 

@@ -11,8 +11,8 @@ import typer
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.changes import StepResult
 from meshkit.cli import console
-from meshkit.cli.command import App
-from meshkit.cli.options import ExecutionOptions, ExistingFederation, PassphraseFile
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation, PassphraseFile
 
 SECRETS = ("certificates", "gossip-key", "tokens", "ca", "mesh-ca")
 
@@ -62,7 +62,7 @@ def rotate(
       meshkit rotate gossip-key tokens
       meshkit rotate certificates --if-due
     """
-    from meshkit.api.results import IncompleteError
+    from meshkit.api.operation_results import IncompleteError
     from meshkit.cli.federate import print_plan
 
     names = tuple(dict.fromkeys(secrets))

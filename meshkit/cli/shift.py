@@ -8,9 +8,9 @@ from typing import Annotated
 import typer
 
 from meshkit.base.errors import UsageError
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 from meshkit.cli.expose import print_result
-from meshkit.cli.options import ExecutionOptions, ExistingFederation
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation
 
 app = App()
 

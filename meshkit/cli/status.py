@@ -9,8 +9,8 @@ import typer
 
 from meshkit.base.errors import UsageError
 from meshkit.cli import console, exit_codes, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation, Output, Tags
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation, Output, Tags
 
 if TYPE_CHECKING:
     from meshkit.base.model.federation_state import FederationState

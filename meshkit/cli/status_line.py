@@ -12,7 +12,7 @@ from rich.text import Text
 
 from meshkit.base.events import Event, Finished, Message, Note, Progress, Started, TaskFailed, complete_note
 from meshkit.base.redaction.control_characters import escape_line
-from meshkit.cli import streams
+from meshkit.cli import output_filter
 
 BAR_WIDTH = 30
 
@@ -21,7 +21,7 @@ class StatusLine:
     """The last line of the terminal, which shows the current task of each cluster."""
 
     def __init__(self, *, color: bool) -> None:
-        console = Console(file=streams.unfiltered(sys.stderr), no_color=not color, highlight=False)
+        console = Console(file=output_filter.unfiltered(sys.stderr), no_color=not color, highlight=False)
         self._status = Status("", console=console, spinner="dots")
         self._task = ""
         self._in_progress: dict[str, str] = {}
@@ -54,7 +54,7 @@ class StatusLine:
             self._status.stop()
             return
         parts = [f"{scope}: {text}" if scope else text for scope, text in self._in_progress.items() if text]
-        text = Text(escape_line(streams.clean("; ".join(parts) or self._task)))
+        text = Text(escape_line(output_filter.clean("; ".join(parts) or self._task)))
         # When rich removes a status of several lines, it also deletes finished steps above it.
         bar = 0 if self._share is None else BAR_WIDTH
         text.truncate(self._status.console.width - bar - 4, overflow="ellipsis")
@@ -73,5 +73,5 @@ class StatusLine:
 
 def _styled(event: Event) -> Text:
     color = {Finished: "green", TaskFailed: "red", Note: "yellow"}.get(type(event), "default")
-    text = streams.clean(str(complete_note(event)))
+    text = output_filter.clean(str(complete_note(event)))
     return Text.assemble((text[:1], color), text[1:])

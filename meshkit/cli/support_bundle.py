@@ -10,8 +10,8 @@ import typer
 
 from meshkit.base.config import duration
 from meshkit.base.errors import UsageError
-from meshkit.cli.command import App
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExistingFederation
 
 app = App()
 

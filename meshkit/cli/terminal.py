@@ -1,4 +1,9 @@
-"""Run operations with progress on stderr and confirmations from the terminal."""
+"""Run operations with progress on stderr, and with confirmations and passphrases from the terminal.
+
+An operation of ``api`` talks to its user only through a ``Caller``. ``attend`` creates the one for commands, and
+``TerminalFleet`` passes it to the methods of the Python API, so that commands and programs run the same code.
+The passphrase of a CA key or a backup comes from a file, the environment or a prompt, and never from an argument.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +22,33 @@ from meshkit.base.config import duration
 from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import UsageError
 from meshkit.cli import console
-from meshkit.cli.passphrase import ask_backup_passphrase
 
 if TYPE_CHECKING:
     from meshkit.mesh.federation.caller import Caller
+
+CA_KEY = "the CA key"
+
+
+def ask_passphrase(file: Path | None, *, new: bool = False, what: str = CA_KEY) -> bytes:
+    """Return a passphrase from a file, the environment or the terminal. Ask twice for a ``new`` passphrase."""
+    found = read_passphrase(file, os.environ)
+    if found:
+        return found
+    if not sys.stdin.isatty():
+        raise UsageError(
+            f"{what} needs a passphrase",
+            hint="set MESHKIT_CA_PASSPHRASE or use --ca-passphrase-file",
+            code="ca_key_locked" if what == CA_KEY else "",
+        )
+    try:
+        prompted: str = typer.prompt(f"passphrase for {what}", hide_input=True, confirmation_prompt=new, err=True)
+        return prompted.encode()
+    except UnicodeError:
+        # The exception contains the passphrase.
+        raise UsageError("the passphrase is not valid text", hint="set your terminal's encoding to UTF-8") from None
+
+
+ask_backup_passphrase = partial(ask_passphrase, None, what="the backup")
 
 
 def confirm(question: str, *, yes: bool) -> None:

@@ -14,8 +14,8 @@ from meshkit.base.compatibility.command_line import get_spellings
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import MeshkitError
 from meshkit.cli import completion, console, exit_codes, terminal
-from meshkit.cli.command import App, Command
-from meshkit.cli.options import ExistingFederation, Yes
+from meshkit.cli.command_classes import App, Command
+from meshkit.cli.shared_options import ExistingFederation, Yes
 
 if TYPE_CHECKING:
     from meshkit.diagnosis.trace.engine.result import Diagnosis

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 from meshkit.cli.drain import Cluster, Service
 from meshkit.cli.expose import print_result
-from meshkit.cli.options import ExecutionOptions, ExistingFederation
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation
 
 app = App()
 

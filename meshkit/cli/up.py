@@ -10,8 +10,8 @@ import typer
 
 from meshkit.base.process import hints
 from meshkit.cli import console, terminal
-from meshkit.cli.command import App
-from meshkit.cli.options import ExecutionOptions, PassphraseFile
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExecutionOptions, PassphraseFile
 
 if TYPE_CHECKING:
     from meshkit.api.infrastructure import ProvisionResult

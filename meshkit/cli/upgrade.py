@@ -9,11 +9,11 @@ import typer
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UnreachableError
 from meshkit.cli import console
-from meshkit.cli.command import App
-from meshkit.cli.options import ExecutionOptions, ExistingFederation, RolloutOptions
+from meshkit.cli.command_classes import App
+from meshkit.cli.shared_options import ExecutionOptions, ExistingFederation, RolloutOptions
 
 if TYPE_CHECKING:
-    from meshkit.api.results import Result
+    from meshkit.api.operation_results import Result
 
 app = App()
 
@@ -75,7 +75,7 @@ def upgrade(
 
 def _show(result: Result, execution: ExecutionOptions) -> None:
     """Print the plan after a dry run, or else the result."""
-    from meshkit.api.upgrades import ROTATIONS
+    from meshkit.api.consul_upgrades import ROTATIONS
     from meshkit.report import upgrade_output
 
     federation = result.desired

@@ -5,7 +5,7 @@ from __future__ import annotations
 import typer
 
 import meshkit
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 
 app = App()
 

@@ -13,7 +13,7 @@ from itertools import chain
 from typing import Any, TypeVar
 from urllib.parse import quote
 
-from meshkit.api import traffic_requests
+from meshkit.api import traffic_queries
 from meshkit.base import denials
 from meshkit.base.errors import ForbiddenError, MeshkitError, UnreachableError
 from meshkit.base.model.federation_state import DatacenterState
@@ -308,7 +308,7 @@ class Watcher(ClusterWatcher):
         context = add_new_exposures(self._context)
         # The table of traffic has unique names, which commands refuse if another namespace exposes the same one.
         full_names = {each.name: each.full_name for each in context.federation.exposures}
-        return traffic_requests.read(context, full_names.get(service, service), since_s)
+        return traffic_queries.read_requests(context, full_names.get(service, service), since_s)
 
     def read_instances(self, service: str, names: Sequence[str]) -> Mapping[str, tuple[Instance, ...]]:
         """Return a service's sidecars by datacenter. Omit datacenters that don't respond."""

@@ -17,7 +17,7 @@ from bench.traffic import meshkit, open_federation
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.shared_exposure import CONTROLLER, SHARED_NAMESPACE
 from meshkit.cli import terminal
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.shared_options import ExistingFederation
 from meshkit.clusters.backends.base.kube import Kube
 from meshkit.lab import toolchain
 from meshkit.lab.command import run

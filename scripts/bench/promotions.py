@@ -15,7 +15,7 @@ from bench.plain_app import CLIENT, PORT, SERVER
 from bench.pooled_traffic import Request, Route
 from bench.traffic import Pod, meshkit
 from meshkit.base.model.federation import Datacenter
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.shared_options import ExistingFederation
 
 PLANNED = "promote"
 FORCED = "promote-unreachable"

@@ -15,7 +15,7 @@ from pathlib import Path
 from bench.outages import Request
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.federation import Datacenter, Federation
-from meshkit.cli.options import ExistingFederation
+from meshkit.cli.shared_options import ExistingFederation
 from meshkit.lab import lab, toolchain
 
 MESHKIT = str(Path(sys.executable).with_name("meshkit"))

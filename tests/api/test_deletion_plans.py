@@ -12,7 +12,8 @@ from fakes.definitions import DEFINITION, definition
 from fakes.federation import FakeFederation
 from fakes.kube import FakeCluster
 from fakes.proxies import FakeProxies
-from meshkit.api import backups, digits, federations, health, removals
+from meshkit.api import backups, federations, health_reports, removals
+from meshkit.api.demo import digits
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Message, Note, ignore
 from meshkit.base.kubernetes import MANAGED
@@ -191,13 +192,13 @@ def test_restore_names_replaced_data_before_it_asks(mesh: FakeFederation, monkey
 
 
 def test_status_reports_unfinished_rotations(mesh: FakeFederation) -> None:
-    assert health.read_status(mesh.context()).unfinished_rotations == ()
+    assert health_reports.read_status(mesh.context()).unfinished_rotations == ()
     state = mesh.state
     state.save_secrets(state.secrets().prepare([GOSSIP, "probe"]))
     steps = catalog.get_steps(mesh.federation, ["ca"])
     runner.run(mesh.context(), [step for step in steps if step.name == "trust"])
 
-    seen = health.read_status(mesh.context())
+    seen = health_reports.read_status(mesh.context())
 
     assert status_output.as_json(seen)["unfinished_rotations"] == ["gossip-key", "tokens", "ca"]
     assert list(status_output.remarks(seen))[-3].endswith("run: meshkit rotate gossip-key tokens ca --federation mesh")

@@ -18,7 +18,7 @@ from fakes.federation import FakeFederation
 from linux_only import needs_linux
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import Event, Progress, ignore
-from meshkit.cli import capture_view
+from meshkit.cli import capture
 from meshkit.diagnosis.capture.pcap_reader import read_file
 from meshkit.diagnosis.capture.pcap_writer import CaptureWriter
 from meshkit.mesh.federation import runner
@@ -84,12 +84,12 @@ def test_capture_as_json(meshkit: Meshkit, mesh: FakeFederation) -> None:
 def test_ctrl_c_prints_result_and_exits_with_0(
     meshkit: Meshkit, mesh: FakeFederation, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(self: capture_view.View, result: Any, _: float) -> None:
+    def interrupt(self: capture.ProgressView, result: Any, _: float) -> None:
         del self
         if result.packets:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(capture_view.View, "__call__", interrupt)
+    monkeypatch.setattr(capture.ProgressView, "__call__", interrupt)
     result = meshkit("capture", "aks")
     assert result.code == 0, result.err
     assert "service backend in aks" in result.out
@@ -194,7 +194,7 @@ class TestView:
 
     def test_view_reports_progress_in_a_log(self) -> None:
         events: list[Event] = []
-        with capture_view.View(events.append, "aks") as view:
+        with capture.ProgressView(events.append, "aks") as view:
             view(sample(), 10.0)
         assert [event.text.partition(":")[0] for event in events if isinstance(event, Progress)] == ["10.00 s"]
 
@@ -202,7 +202,7 @@ class TestView:
         self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
     ) -> None:
         monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-        with capture_view.View(lambda _: None, "aks") as view:
+        with capture.ProgressView(lambda _: None, "aks") as view:
             view(sample(), 1.0)
         printed = capsys.readouterr()
         assert printed.out == ""
@@ -211,7 +211,7 @@ class TestView:
 
     def test_quiet_shows_no_view(self, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
         monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-        with capture_view.View(ignore, "aks") as view:
+        with capture.ProgressView(ignore, "aks") as view:
             view(sample(), 100.0)
         assert capsys.readouterr() == ("", "")
 
@@ -231,6 +231,6 @@ def test_docs_list_additional_permissions() -> None:
 
 
 def test_failures_of_several_pods_are_combined() -> None:
-    capture_view.fail(())
+    capture.raise_errors(())
     with pytest.raises(MeshkitError, match="the capture ended with 2 errors"):
-        capture_view.fail((MeshkitError("a"), MeshkitError("b")))
+        capture.raise_errors((MeshkitError("a"), MeshkitError("b")))

@@ -11,7 +11,7 @@ from cli.test_expose import snapshot
 from cli.test_trace_exposures import Shop
 from fakes.federation import described, officially
 from meshkit import Fleet
-from meshkit.api.connectivity import installation, procedure
+from meshkit.api import connectivity_runs, connectivity_steps
 from meshkit.base.errors import MeshkitError
 from meshkit.base.model.exposure import Place
 from meshkit.clusters.backends.base.kube import Ref
@@ -178,8 +178,8 @@ def test_interrupt_cleans_up_and_writes_report(traffic):
 
 def test_next_run_waits_for_lease_and_removes_leftovers(traffic, world, monkeypatch):
     with monkeypatch.context() as killed:
-        killed.setattr(installation, "remove", lambda _: Outcome("skip", ""))
-        killed.setattr(procedure.ScratchLease, "release", lambda lease: lease._ended.set())
+        killed.setattr(connectivity_steps, "remove", lambda _: Outcome("skip", ""))
+        killed.setattr(connectivity_runs.ScratchLease, "release", lambda lease: lease._ended.set())
         traffic.examine(3)
 
     assert "has been changing namespace" in traffic.run(f"{CHECK} -w next.json", 1).err

@@ -16,7 +16,7 @@ from fakes import evidence
 from meshkit.base.compatibility import command_line
 from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.errors import UsageError
-from meshkit.cli import command, completion
+from meshkit.cli import command_classes, completion
 from meshkit.cli.app import app
 from meshkit.diagnosis.trace.common.consul_values import Rule
 from meshkit.diagnosis.trace.mesh.diagnosis import diagnose
@@ -28,7 +28,7 @@ Meshkit = Callable[..., Any]
 
 def translate(line: str) -> tuple[str, list[str]]:
     root, notices = typer.main.get_command(app), []
-    get_options = partial(command._get_options, root.context_class(root))
+    get_options = partial(command_classes._get_options, root.context_class(root))
     return shlex.join(
         command_line.translate(shlex.split(line), get_options, lambda old, _: notices.append(old))
     ), notices

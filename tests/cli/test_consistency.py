@@ -14,7 +14,7 @@ from fakes.releases import FakeReleases
 from meshkit import Fleet, Mesh
 from meshkit.base.compatibility.command_line import SPELLINGS
 from meshkit.cli.app import app
-from meshkit.cli.command import hide_old_spellings
+from meshkit.cli.command_classes import hide_old_spellings
 from meshkit.mesh.federation import runner
 from meshkit.mesh.federation.backup import archive
 

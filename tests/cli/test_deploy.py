@@ -10,7 +10,7 @@ import pytest
 from fakes.faults import Killer
 from fakes.releases import NAMES, FakeReleases, list_kills
 from meshkit import Fleet
-from meshkit.api import latencies
+from meshkit.api import placement_latencies
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore
 from meshkit.base.files import formats
@@ -117,7 +117,7 @@ def test_bad_input_changes_nothing(fleet, options, keys, text):
 
 def test_placement_spreads_and_stays_when_measurements_change(fleet, monkeypatch):
     times = {"aks": 0.001, "eks": 0.09, "gke": 0.02}
-    monkeypatch.setattr(latencies, "measure", lambda *_: times)
+    monkeypatch.setattr(placement_latencies, "measure", lambda *_: times)
     rules = {"count": 2, "spread": "cloud", "near": {"cluster": "aks", "maxLatency": "50ms"}}
     assert re.search("eks +- +not chosen +- +90 ms to aks", fleet.deploy("1", "--dry-run", placement=rules))
     fleet.deploy("1", placement=rules)

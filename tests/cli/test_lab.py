@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Note, Observer
 from meshkit.cli import lab as command
-from meshkit.cli import lab_views
+from meshkit.cli.lab import create_document
 from meshkit.lab import downloads, lab, toolchain, wan
 from meshkit.lab.lab import ClusterStatus
 from meshkit.lab.topology import Cluster
@@ -204,7 +204,7 @@ def test_link_without_options_shows_both_directions(fake: FakeLab) -> None:
 def test_status_as_json(fake: FakeLab) -> None:
     del fake
     document = json.loads(run("status", "--output", "json"))
-    assert document == lab_views.document(CLUSTERS, LINKS)
+    assert document == create_document(CLUSTERS, LINKS)
     assert document["clusters"][0] == {
         "name": "aks",
         "address": "10.99.1.1",

@@ -11,7 +11,7 @@ import typer
 from meshkit.base.config import passphrases
 from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
-from meshkit.cli.passphrase import ask_passphrase
+from meshkit.cli.terminal import ask_passphrase
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ import pytest
 from fakes.backends import replace_backends
 from fakes.faults import Killed, Killer
 from fakes.federation import FakeFederation, described, official_chart, officially
-from meshkit.api import leaks
+from meshkit.api import consul_upgrades
 from meshkit.cli import terminal
 from meshkit.mesh.consul.names import LOCAL_AUTH_METHOD
 from meshkit.mesh.federation import runner, shared_state
@@ -95,7 +95,7 @@ def stop_before_rotations(meshkit: Meshkit) -> None:
         raise Killed
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(leaks, "replace_all", die)
+        patch.setattr(consul_upgrades, "replace_leaked_secrets", die)
         with pytest.raises(Killed):
             meshkit(*UPGRADE)
 

@@ -18,7 +18,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-from meshkit.api import digits
+from meshkit.api.demo import digits
 from meshkit.base.errors import MeshkitError
 from meshkit.clusters.backends.base.kube import Kube
 from meshkit.mesh.federation.state import state_directory

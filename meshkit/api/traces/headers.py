@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from meshkit.api.arguments import as_texts
+from meshkit.api.python_arguments import as_texts
 from meshkit.base.errors import UsageError
 from meshkit.base.files import inputs
 from meshkit.diagnosis.trace.common.headers import MAX_BYTES, Headers, parse_headers

@@ -6,7 +6,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from meshkit.api.arguments import Duration, File
+from meshkit.api.python_arguments import Duration, File
 from meshkit.api.traces.headers import read_headers
 from meshkit.base.config import duration
 from meshkit.base.errors import UsageError

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.cli.command import App
+from meshkit.cli.command_classes import App
 from meshkit.cli.probe import bandwidth, import_, matrix, results, run, schedule, watch
 
 app = App(name="probe", help="Measure connectivity and latency between services and clouds, once or on a schedule.")

@@ -9,8 +9,8 @@ import typer
 
 from meshkit.cli import completion, console, exit_codes
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.options import Output
 from meshkit.cli.probe.plain import AgentOptions
+from meshkit.cli.shared_options import Output
 
 if TYPE_CHECKING:
     from meshkit.probes.bandwidth.results import BandwidthReport

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
-from meshkit.cli import console, exit_codes, streams
-from meshkit.cli.options import Output
+from meshkit.cli import console, exit_codes, output_filter
+from meshkit.cli.shared_options import Output
 
 
 def import_(
@@ -52,6 +52,6 @@ def import_(
         for line in report.list_notes(result):
             console.say(line)
         for line in report.describe_secret(result):  # the filter would take the path after password= for a secret
-            typer.echo(line, file=streams.unfiltered(sys.stderr))
+            typer.echo(line, file=output_filter.unfiltered(sys.stderr))
         console.say(report.summarize(result))
     exit_codes.exit_unless_healthy(has_failed=bool(result.omissions))

@@ -10,7 +10,7 @@ import typer
 from meshkit.base.errors import UsageError
 from meshkit.cli import terminal
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.options import Yes
+from meshkit.cli.shared_options import Yes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

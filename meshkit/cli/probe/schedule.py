@@ -12,10 +12,10 @@ from meshkit.base.compatibility.documents import add_old_fields
 from meshkit.base.process import hints
 from meshkit.cli import console, outcomes, terminal
 from meshkit.cli.any_clusters import AnyClusters
-from meshkit.cli.command import App
-from meshkit.cli.options import ChangeOptions, Output, Yes
+from meshkit.cli.command_classes import App
 from meshkit.cli.probe import nodes
 from meshkit.cli.probe.plain import AgentOptions, refuse_in_federation
+from meshkit.cli.shared_options import ChangeOptions, Output, Yes
 
 if TYPE_CHECKING:
     from meshkit.api.plain_clusters import ClusterChoice

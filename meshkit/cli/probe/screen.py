@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import typer
 
-from meshkit.cli import console, streams
+from meshkit.cli import console, output_filter
 from meshkit.probes import risks
 from meshkit.probes.evaluation.summary import Summary
 from meshkit.probes.probe_report import ProbeReport
@@ -55,7 +55,7 @@ def open_view(report: ProbeReport) -> Iterator[Show]:
 
     from meshkit.report.probes import live
 
-    terminal = Console(file=streams.unfiltered(sys.stdout), no_color=console.settings.no_color, highlight=False)
+    terminal = Console(file=output_filter.unfiltered(sys.stdout), no_color=console.settings.no_color, highlight=False)
     with Live(Text("waiting for the first results"), console=terminal, screen=True, auto_refresh=False) as view:
 
         def draw(windows: Sequence[Summary]) -> None:

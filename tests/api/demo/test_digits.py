@@ -9,7 +9,8 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.proxies import FakeProxies
-from meshkit.api import digits, exposing
+from meshkit.api import exposing
+from meshkit.api.demo import digits
 from meshkit.base import kubernetes
 from meshkit.base.errors import MeshkitError
 from meshkit.base.events import ignore

@@ -11,7 +11,7 @@ import pytest
 from meshkit.base.errors import MeshkitError
 from meshkit.base.pod import server
 from meshkit.base.process import threads
-from meshkit.cli import diagnostics
+from meshkit.cli import output_filter
 from meshkit.clusters import background_installs, concurrent_calls
 
 SOURCE = Path(threads.__file__).parents[2]
@@ -152,7 +152,7 @@ def test_server_logs_bug_of_page_without_its_text(capsys, logged_bugs):
 def test_command_shows_place_of_unraised_exception_without_its_text():
     notes = []
     text = "private"
-    with diagnostics.intercept(notes.append, pytest.fail):
+    with output_filter.intercept(notes.append, pytest.fail):
         try:
             fail(KeyError(text))
         except KeyError as error:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from fakes.federation import FakeFederation
-from meshkit.api import health
+from meshkit.api import health_reports
 from meshkit.mesh.consul import envoy, gateway_refusals
 from meshkit.mesh.consul.names import GATEWAY_SELECTOR
 from meshkit.mesh.federation import runner
@@ -30,7 +30,7 @@ def set_pages(mesh, pages):
 
 
 def run(mesh):
-    (result,) = (each for each in health.check(mesh.context()).checks if each.code == "gateway_limit_reached")
+    (result,) = (each for each in health_reports.check(mesh.context()).checks if each.code == "gateway_limit_reached")
     return result.verdict, result.detail
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from fakes.federation import FakeFederation
 from fakes.round_trips import RoundTrips
-from meshkit.api import health
+from meshkit.api import health_reports
 from meshkit.clusters.wrappers import shared_reads
 from meshkit.mesh.federation import runner
 
@@ -27,14 +27,14 @@ def context(request, trips):
 
 
 def test_status_reads_each_object_once(context, trips):
-    trips.count(lambda: health.read_status(context))
+    trips.count(lambda: health_reports.read_status(context))
     reads = Counter(each for each in trips.requests if each[1] in ("get", "list", "list_metadata", "version"))
     assert [each for each, number in reads.items() if number > 1] == []
 
 
 def test_status_needs_few_round_trips(context, trips, monkeypatch):
     monkeypatch.setattr(shared_reads, "MAX_AGE_S", 0)
-    assert trips.count(lambda: health.read_status(context)) <= 9
+    assert trips.count(lambda: health_reports.read_status(context)) <= 9
 
 
 def test_federate_makes_its_plans_together(context, trips, monkeypatch):

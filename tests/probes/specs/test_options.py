@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from meshkit.api.arguments import as_pairs
+from meshkit.api.python_arguments import as_pairs
 from meshkit.base.errors import UsageError
 from meshkit.probes.specs import probes
 from meshkit.probes.specs.target_options import parse_target

@@ -21,7 +21,7 @@ from meshkit.base.config.passphrases import read_passphrase
 from meshkit.base.errors import MeshkitError
 from meshkit.base.files import spool
 from meshkit.base.files.inputs import MIB
-from meshkit.cli.passphrase import ask_backup_passphrase
+from meshkit.cli.terminal import ask_backup_passphrase
 from meshkit.mesh.federation.backup import archive, encryption
 from meshkit.mesh.federation.backup.archive import Backup
 from meshkit.mesh.federation.backup.create import create_backup

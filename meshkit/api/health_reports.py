@@ -1,29 +1,68 @@
-"""Read which version of meshkit has installed each agent and each namespace's proxies."""
+"""Read and evaluate the health of a federation, for ``status`` and ``check``.
+
+Both commands read an observation, and pass it to the one evaluator in ``diagnosis.health``. ``check`` also sends test
+requests. ``status`` adds what is not a problem by itself: unfinished rotations, and the version of meshkit that has
+installed each agent and each namespace's proxies. It reads these versions at the same time as the observation.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from typing import Literal
 
 import meshkit
+from meshkit.api.operation_results import CheckReport
 from meshkit.base.kubernetes import get_value
 from meshkit.base.model.federation import Datacenter
-from meshkit.base.model.federation_state import ProgramState
+from meshkit.base.model.federation_state import FederationState, ProgramState
 from meshkit.clusters.backends.base.kube import Ref
-from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all
+from meshkit.clusters.concurrent_calls import MAX_CALLS, Call, call_all, call_together
+from meshkit.clusters.wrappers import shared_reads
+from meshkit.diagnosis.health import reader
+from meshkit.diagnosis.health.evaluator import evaluate
+from meshkit.diagnosis.trace import issues
 from meshkit.mesh.consul import versions
 from meshkit.mesh.federation.context import Context
+from meshkit.mesh.federation.state import unfinished
 from meshkit.probes.control.agent_names import PROBE_RELEASE
 from meshkit.services.expose import proxy_config, proxy_names
 from meshkit.services.expose.pod.names import PROXY
+
+
+def read_status(context: Context) -> FederationState:
+    """Return the evaluated state, with the versions of the programs in pods and unfinished rotations."""
+    with shared_reads.shared(context.clock):
+        observation, programs = call_together(
+            partial(reader.read_federation, context), partial(read_program_versions, context, context.clusters)
+        )
+    observation.require_permissions()
+    state = evaluate(observation)
+    return replace(
+        state,
+        datacenters=tuple(replace(dc, programs=programs.get(dc.name, ())) for dc in state.datacenters),
+        unfinished_rotations=unfinished.find_unfinished(context.state),
+        old_root_until=unfinished.find_sidecar_deadline(context.state, state.seen_at),
+        is_gitops=context.federation.gitops,
+    )
+
+
+def check(context: Context) -> CheckReport:
+    """Run all checks."""
+    observation = reader.read_and_test(context)
+    observation.require_permissions()
+    state = evaluate(observation)
+    found = issues.merge_issues((), (), [issues.Checked(result, frozenset()) for result in state.checks])
+    return CheckReport(state.healthy, found, state.checks)
+
 
 CALLS_PER_CLUSTER = 2
 FIRST_VERSION = "0.1.0"
 """The version of proxies without an annotation."""
 
 
-def read(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple[ProgramState, ...]]:
+def read_program_versions(context: Context, datacenters: Iterable[Datacenter]) -> dict[str, tuple[ProgramState, ...]]:
     """Return the programs by datacenter. Omit Deployments that are missing, or that the user can't read."""
     calls: dict[tuple[str, str, str], Call] = {}
     programs: dict[str, tuple[ProgramState, ...]] = {}

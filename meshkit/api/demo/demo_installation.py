@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api import deprovisioning, digits, probe_schedules, provisioning
-from meshkit.api.demo import page_server
-from meshkit.api.results import Result
+from meshkit.api import deprovisioning, probe_schedules, provisioning
+from meshkit.api.demo import digits, page_server
+from meshkit.api.operation_results import Result
 from meshkit.base.errors import UsageError
 from meshkit.base.events import Observer
 from meshkit.base.model.changes import Change, StepResult

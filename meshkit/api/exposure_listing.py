@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshkit.api.results import ExposedService
+from meshkit.api.operation_results import ExposedService
 from meshkit.base import denials
 from meshkit.base.config import proxy_settings
 from meshkit.base.events import Note

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshkit.api.results import CheckReport
+from meshkit.api.operation_results import CheckReport
 from meshkit.base import denials
 from meshkit.diagnosis.health import doctor
 from meshkit.mesh.federation.context import Context

@@ -1,0 +1,197 @@
+"""Ask the proxies about the traffic of exposed Services, and about their failed, abandoned and slow requests.
+
+A query first finds its Services among the exposures, and then among the ServiceExports. ``measure`` samples the
+proxies' counters during a window, and estimates the cost. ``read_requests`` reads the records that the proxies keep,
+and ``follow_requests`` repeats that without showing a request twice.
+
+Proxies that can't be read are part of the result, so that one lost cluster doesn't hide the others. A query fails for
+a missing permission only if it has nothing to show.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple, NoReturn
+
+from meshkit.base import denials
+from meshkit.base.config.duration import format_duration, parse_option
+from meshkit.base.errors import MeshkitError
+from meshkit.base.model.exposure import Exposure, Place, split_all
+from meshkit.base.model.federation import Federation
+from meshkit.base.model.shared_exposure import SHARED_NAMESPACE
+from meshkit.clusters.concurrent_calls import call_all
+from meshkit.mesh.federation.caller import Caller
+from meshkit.mesh.federation.context import Context
+from meshkit.services.exports import reader as export_reader
+from meshkit.services.expose import exposures, proxy_status
+from meshkit.services.expose.flows import TrafficReport, complete_flows
+from meshkit.services.expose.meter import Meter, read_sample
+from meshkit.services.expose.prices import Prices
+from meshkit.services.expose.requests import reader
+from meshkit.services.expose.requests.listing import RequestReport, create_report
+from meshkit.services.expose.requests.model import RecordedRequest
+from meshkit.services.observer import teams
+
+
+class Selection(NamedTuple):
+    """A context that has the chosen Services, their split exposures, and why exports may be missing from them."""
+
+    context: Context
+    chosen: Sequence[Exposure]
+    errors: Mapping[Place, MeshkitError]
+
+
+def select_services(context: Context, service: str) -> Selection:
+    """Return one Service or member, or all without a name. Read the exports only if no exposure has the name."""
+    if service and (found := _search(context.federation, service)):
+        return Selection(context, split_all(teams.select_visible(context, found)), {})
+    exports = export_reader.read(context)
+    context = exports.add_to(context)
+    if not context.federation.services:
+        denials.raise_first(exports.errors.values())
+    found = _search(context.federation, service) if service else context.federation.services
+    if service and not found:
+        context.raise_errors(exports.errors, total=len(context.clusters))  # an unread cluster may export it
+        # Without the setting, the error suggests a similar name instead of assuming unread exports.
+        found = [exposures.find(replace(context.federation, service_exports=None), service)]
+    errors = {Place(name, SHARED_NAMESPACE): error for name, error in exports.errors.items()}
+    return Selection(context, split_all(teams.select_visible(context, found)), errors)
+
+
+def _search(federation: Federation, service: str) -> Sequence[Exposure]:
+    parts = split_all(federation.services)
+    if members := [each for each in parts if each.member and service in (each.traffic_name, each.dns_name)]:
+        return members
+    found = exposures.search(federation, service)
+    return [found] if found else []
+
+
+MIN_WINDOW_S = 1.0
+MAX_WINDOW_S = 3600.0
+SAMPLE_STEP_S = 2.0
+"""Seconds between two samples. A terminating proxy runs longer than this, so that its last requests are counted."""
+
+
+def measure(caller: Caller, context: Context, service: str, window_s: float, prices: Prices) -> TrafficReport:
+    """Count the traffic of one exposure, or of all. Namespaces that can't be read are part of the result."""
+    context, chosen, unread_exports = select_services(context, service)
+    names = {each.traffic_name for each in chosen}
+    callers = {place for each in chosen for place in each.callers}
+    # Only the serving proxies see that a server has reset a TCP connection.
+    servers = {place for each in chosen for place in each.servers if any(port.protocol == "tcp" for port in each.ports)}
+    meters = {place: Meter() for place in sorted(callers | servers)}
+    if meters:
+        caller.say(f"counting requests for {format_duration(window_s)}")
+    first = _sample(context, meters)
+    last = {}
+    # Each further attempt to reach a lost cluster would delay the samples of the other clusters.
+    meters = {place: meter for place, meter in meters.items() if place not in first or meter.get_flows()}
+    end = context.clock.monotonic() + window_s
+    while meters and (left_s := end - context.clock.monotonic()) > 0:
+        context.clock.sleep(min(left_s, SAMPLE_STEP_S))
+        last = _sample(context, meters)
+    flows = complete_flows(flow for each in meters.values() for flow in each.get_flows() if flow.service in names)
+    missing = {place: reason for place, reason in (first | last).items() if place in callers}
+    missing |= {place: error.text for place, error in unread_exports.items()}
+    if not flows:
+        denials.require_none((f"the traffic of {place}", reason) for place, reason in sorted(missing.items()))
+    return TrafficReport(
+        window_s=window_s,
+        flows=tuple(replace(flow, estimated_monthly_usd=prices.estimate(flow)) for flow in flows),
+        missing={str(place): reason for place, reason in sorted(missing.items())},
+        prices=prices.origin,
+        unpriced=tuple(sorted({name for flow in flows for name in prices.find_unpriced(flow)})),
+    )
+
+
+def _sample(context: Context, meters: dict[Place, Meter]) -> dict[Place, str]:
+    """Add a sample to each meter. Return why namespaces or some of their pods could not be read."""
+    calls = {place: partial(read_sample, context, place) for place in meters}
+    samples, errors = call_all(calls, proxy_status.TIMEOUT_S)
+    for place, sample in samples.items():
+        meters[place].add(sample)
+    partly = {place: reason for place, sample in samples.items() for reason in sample.problems.values()}
+    return partly | {place: error.text for place, error in errors.items()}
+
+
+MIN_SINCE_S = 1.0
+MAX_SINCE_S = 3600.0
+FOLLOW_STEP_S = 2.0
+SETTLE_S = 3.0
+"""The age at which both proxies have recorded a request. A younger one would appear twice, or without its pod."""
+CATCH_UP_S = 120.0
+"""The least period that each repeated read covers, so that a proxy can be unreadable for a while without a gap."""
+
+
+def parse_since(since: str | float) -> float:
+    """Return the value of ``--since`` in seconds."""
+    return parse_option("--since", since, MIN_SINCE_S, MAX_SINCE_S)
+
+
+def read_requests(context: Context, service: str, since_s: float) -> RequestReport:
+    """Return the requests of one Service, or of all. Proxies that can't be read are part of the result.
+
+    Raise ForbiddenError if a permission is missing, and there are no requests to show.
+    """
+    report = _read_selection(select_services(context, service), since_s)
+    if not any(each.requests for each in report.services):
+        denials.require_none((f"the requests of {name}", reason) for name, reason in report.missing.items())
+    return report
+
+
+def follow_requests(
+    context: Context, service: str, since_s: float, show: Callable[[RequestReport], object]
+) -> NoReturn:
+    """Call ``show`` repeatedly with the requests that it hasn't got yet. Summaries also cover earlier ones."""
+    selection = select_services(context, service)
+    start = context.clock.monotonic() - since_s
+    longest_s = max(since_s, CATCH_UP_S)
+    shown = _ShownRequests(keep_s=2 * longest_s)
+    while True:
+        now = context.clock.monotonic()
+        report = _read_selection(selection, min(round(now - start), longest_s))
+        services = tuple(replace(each, requests=shown.take_new(each.requests, now)) for each in report.services)
+        shown.end_read(now, is_complete=not report.missing)
+        show(replace(report, services=services))
+        context.clock.sleep(FOLLOW_STEP_S)
+        if selection.errors:
+            selection = select_services(context, service)
+
+
+def _read_selection(selection: Selection, since_s: float) -> RequestReport:
+    record = reader.read(selection.context, selection.chosen, since_s=since_s)
+    unavailable = {**record.unavailable, **{str(place): error for place, error in selection.errors.items()}}
+    return create_report(selection.chosen, replace(record, unavailable=unavailable), since_s)
+
+
+class _ShownRequests:
+    """The requests of earlier reads. Their times alone can't tell them, because the proxies' clocks differ."""
+
+    def __init__(self, keep_s: float) -> None:
+        self._keep_s = keep_s
+        self._complete_until = -math.inf
+        self._shown_at: dict[Hashable, float] = {}
+
+    def take_new(self, requests: Sequence[RecordedRequest], now: float) -> tuple[RecordedRequest, ...]:
+        new = []
+        twins = Counter[Hashable]()
+        for each in requests:
+            # When a calling proxy becomes unreadable, its past requests return with the serving proxy's times.
+            has_returned = not each.calling_proxy and now - each.age_s < self._complete_until
+            if each.age_s < SETTLE_S or has_returned:
+                continue
+            fields = each.key, each.at, each.calling_proxy, each.caller_address, each.duration_s
+            twins[fields] += 1
+            if (fields, twins[fields]) not in self._shown_at:
+                self._shown_at[fields, twins[fields]] = now
+                new.append(each)
+        return tuple(new)
+
+    def end_read(self, now: float, *, is_complete: bool) -> None:
+        if is_complete:
+            self._complete_until = now - SETTLE_S
+        self._shown_at = {key: at for key, at in self._shown_at.items() if now - at < self._keep_s}
