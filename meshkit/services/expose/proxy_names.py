@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from meshkit.base.model.exposure import PROXY_LABELS
+from meshkit.services.expose.pod.names import PROXY_LABEL
 
-POD_LABELS = PROXY_LABELS
+POD_LABELS = {PROXY_LABEL: "true"}
 SELECTOR = "meshkit.dev/proxy=true"
 CONTROL_CONTAINER = "control"
 VERSION = "meshkit.dev/version"

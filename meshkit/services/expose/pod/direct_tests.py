@@ -17,7 +17,6 @@ from meshkit.base.pod.errors import StatusError
 from meshkit.base.pod.server import Page, create_json_page, create_text_page
 from meshkit.services.expose.pod import timed_calls
 from meshkit.services.expose.pod.names import DRAINED
-from meshkit.services.expose.pod.state import SharedState
 from meshkit.services.expose.pod.trial_requests import format_request
 from meshkit.services.expose.pod.view import Export, Import, Json, View
 
@@ -52,8 +51,8 @@ Query = Mapping[str, str]
 class DirectTester:
     """The handler of the page."""
 
-    def __init__(self, state: SharedState) -> None:
-        self._state = state
+    def __init__(self, get_view: Callable[[], View]) -> None:
+        self._get_view = get_view
         self._pages = threading.BoundedSemaphore(MAX_PAGES)
 
     def __call__(self, query: Query) -> Page:
@@ -61,7 +60,7 @@ class DirectTester:
         if not self._pages.acquire(timeout=QUEUE_S):
             return create_text_page("too many other tests are in progress", HTTPStatus.TOO_MANY_REQUESTS)
         try:
-            return create_json_page(_run(self._state.get().view, query))
+            return create_json_page(_run(self._get_view(), query))
         except StatusError as error:
             return create_text_page(str(error), error.status)
         finally:

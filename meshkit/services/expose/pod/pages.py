@@ -57,7 +57,7 @@ class PageServer(Server):
             record_entries.PAGE: agent.recorder.create_page,
             "/request": self._send_request,
             hop_results.PAGE: self._test_hops,
-            direct_tests.PAGE: direct_tests.DirectTester(agent.state),
+            direct_tests.PAGE: direct_tests.DirectTester(lambda: agent.state.get().view),
         }
         super().__init__(("", AGENT_PORT), {path: partial(_call, each) for path, each in public.items()})
         self.local_pages = {path: partial(_call, each) for path, each in local.items()}

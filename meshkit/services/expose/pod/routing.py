@@ -41,13 +41,13 @@ def decide(view: View, port: Import, reports: Mapping[str, PeerReport], before: 
     """Return the decision for a port. ``reports`` has the peer's report in each serving datacenter."""
     destinations = _find_candidates(view, port, reports, before)
     shares = view.rules.get("shares", {}).get(port["name"], {})
-    choose = partial(
+    choose_among = partial(
         peers.choose,
         weights=view.rules["weights"].get(port["name"], {}),
         here=view.config["datacenter"],
         before=before.weights,
     )
-    weights = peers.reserve(destinations, shares, choose)
+    weights = peers.reserve(destinations, shares, choose_among)
     ready = {name: each for name, each in destinations.items() if each.state == READY}
     silent = frozenset(name for name, each in reports.items() if each.get_silence_s() > _get_outage_s(view, port, name))
     can_move = any(not reports[name].get_failure(port["key"]) for name in ready)

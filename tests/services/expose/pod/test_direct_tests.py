@@ -47,7 +47,7 @@ class Cluster:
             intentions=[("web", "allow")],
             rules={"drained": {"drained": ["eks"]}},
         )
-        self.page = direct_tests.DirectTester(self.state)
+        self.page = direct_tests.DirectTester(lambda: self.state.get().view)
         self.old_pods = []
         pods = [SimpleNamespace(name=name, ready=True, address=HOST) for name in ("one", "two")]
         self.side = replace(WORKING.destination, config=config, pods=pods)
@@ -130,7 +130,7 @@ def test_request_to_import_names_no_other_host(cluster):
 def test_page_beyond_limit_is_refused(cluster, monkeypatch):
     monkeypatch.setattr(direct_tests, "MAX_PAGES", 1)
     monkeypatch.setattr(direct_tests, "QUEUE_S", 0)
-    page = direct_tests.DirectTester(cluster.state)
+    page = direct_tests.DirectTester(lambda: cluster.state.get().view)
     first = threading.Thread(target=page, args=({"key": KEY, "test": "call"},))
     first.start()
     with cluster.server.accept()[0]:
